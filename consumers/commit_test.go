@@ -36,13 +36,17 @@ func TestCommit(t *testing.T) {
 	}
 	apply(func(c *Commands) { c.Commit("g", 300, "m") })
 	want(1, 300, "m", metadataVersion)
-	if got := s.Snapshot(); !bytes.Equal(got, []byte{4, 1, 1, 1, 1, 'g', 1, 0, 0, 0, 0, 0, 0, 0xac, 2, 0, 0, 0, 0, 0, 0, 0, 1, 'm'}) {
+	if got := s.Snapshot(); !bytes.Equal(got, []byte{4, 1, 1, 1, 1, 'g', 1, 0, 0, 0, 0, 0, 0, 0xac, 2, 0, 0, 0, 0, 0, 0, 0, 1, 1, 'm'}) {
 		t.Errorf("the snapshot is % x", got)
 	}
 	apply(func(c *Commands) { c.Grant(1, "native"); c.Done(1, Range{400, 410}); c.Commit("g", 7, "") })
-	want(1, 7, "", version)
+	want(1, 7, "", metadataVersion)
 	apply(func(c *Commands) { c.Commit("g", 9, "\xff"); c.Seek(1, 2) })
-	want(2, 2, "", version)
+	want(2, 2, "", metadataVersion)
+	apply(func(c *Commands) {
+		c.Configure("g", 0, &wire.ConsumerConfig{Kind: wire.KindPositions, Filters: []string{"a"}})
+	})
+	want(2, 2, "", version) // it is not Committed any more
 	apply(func(c *Commands) { c.Configure("workers", 5, &queueConfig); c.Commit("workers", 9, "m") })
 	if c := s.Consumer("workers"); c.Floor != 5 || c.Metadata != "" {
 		t.Errorf("a commit has changed a queue: %+v", c)

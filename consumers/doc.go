@@ -42,5 +42,5 @@
 //
 // If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
 // If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
-// If a consumer has Metadata, Version is 4, and each consumer goes on with: Metadata string.
+// If a consumer is Committed or has Metadata, Version is 4, and each consumer goes on with: Committed bool | Metadata string.
 package consumers

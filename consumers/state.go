@@ -16,7 +16,7 @@ const (
 	lossVersion = 2
 	// noteVersion is the version of a snapshot in which a door has noted something.
 	noteVersion = 3
-	// metadataVersion is the version of a snapshot in which a consumer has Metadata.
+	// metadataVersion is the version of a snapshot in which a consumer is Committed.
 	metadataVersion = 4
 
 	opConfigure = 1
@@ -52,7 +52,8 @@ type Consumer struct {
 	Note string // the door's settings
 	Mark string // the door's counters; a seek drops them
 
-	Metadata string // what a client has stored with its last commit; a seek drops it
+	Committed bool   // a client has committed an offset since the filters were set
+	Metadata  string // what a client has stored with its last commit; a seek drops it
 
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
@@ -299,7 +300,7 @@ func (s *State) Apply(data []byte) error {
 			c, offset := s.byID[d.number()], d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
-				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note})
+				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed})
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
@@ -326,7 +327,7 @@ func (s *State) Apply(data []byte) error {
 
 func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig) {
 	if c := s.byName[name]; c != nil {
-		c.Config = config
+		c.Config, c.Committed = config, c.Committed && slices.Equal(c.Config.Filters, config.Filters)
 		return
 	}
 	s.add(&Consumer{Name: name, Config: config, Floor: offset})
@@ -337,7 +338,7 @@ func (s *State) commit(name string, offset uint64, metadata string) {
 		s.configure(name, offset, wire.ConsumerConfig{Kind: wire.KindPositions})
 	}
 	if c := s.byName[name]; c.Config.Kind == wire.KindPositions {
-		c.Floor, c.Metadata, c.done, c.failed = offset, metadata, nil, nil
+		c.Floor, c.Committed, c.Metadata, c.done, c.failed = offset, true, metadata, nil, nil
 	}
 }
 
@@ -487,6 +488,9 @@ func (s *State) Snapshot() []byte {
 			}
 		}
 		if v >= metadataVersion {
+			if b = append(b, 0); c.Committed {
+				b[len(b)-1] = 1
+			}
 			b = appendString(b, c.Metadata)
 		}
 	}
@@ -498,7 +502,7 @@ func (s *State) version() byte {
 	v := byte(version)
 	for _, c := range s.byID {
 		switch {
-		case c.Metadata != "":
+		case c.Committed || c.Metadata != "":
 			return metadataVersion
 		case c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }):
 			v = noteVersion
@@ -534,7 +538,7 @@ func (s *State) Restore(data []byte) error {
 			}
 		}
 		if v >= metadataVersion {
-			c.Metadata = d.string()
+			c.Committed, c.Metadata = d.bool(), d.string()
 		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)

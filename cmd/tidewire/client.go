@@ -18,8 +18,8 @@ import (
 )
 
 const clientLong = `A client is one connection of a program to one node: with Tidewire's own protocol (native), with
-NATS (nats), to LogService (grpc), or to the HTTP API (http). A program that talks to several
-nodes is a client of each.
+that of NATS (nats) or Kafka (kafka), to LogService (grpc), or to the HTTP API (http). A program
+that talks to several nodes is a client of each.
 Callers of the admin API, the console and other nodes are not listed.
 
 Any node answers for the whole cluster.`

@@ -129,6 +129,8 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		return false, a.part.NotLeader()
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
 		return false, errTaken(r.Name)
+	case c != nil && !c.Committed && !base.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
+		return false, errTaken(r.Name)
 	case r.Action == fetchOffset:
 		if answer.Done = true; c != nil {
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
@@ -142,7 +144,7 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		return answer.Done, nil
 	}
 	a.noteCommitLocked(r.Name, r.Alone)
-	return c == nil || c.Floor != q.Offset || c.Metadata != string(q.Metadata) || !fitsCommit(&c.Config, q.Reads), nil
+	return c == nil || !c.Committed || c.Floor != q.Offset || c.Metadata != string(q.Metadata) || !fitsCommit(&c.Config, q.Reads), nil
 }
 
 func errTaken(name string) error {

@@ -37,6 +37,8 @@ type State struct {
 	admin.ConsumerState
 	StreamID uint64
 
+	Committed bool `json:",omitempty"` // see consumers.Consumer
+
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64
@@ -143,7 +145,7 @@ func (a *Partition) States(name string) (all []State) {
 		}
 	}
 	for _, c := range found {
-		s := State{StreamID: p.Stream().ID, ID: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
+		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
 			Start: start, High: high}}
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {

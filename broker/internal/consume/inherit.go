@@ -73,7 +73,9 @@ func (a *Partition) inheritNow() error {
 	}
 	return a.Command(func(c *consumers.Commands) {
 		for i := range found {
-			c.Configure(found[i].Name, 0, &found[i].Config)
+			if c.Configure(found[i].Name, 0, &found[i].Config); found[i].Committed {
+				c.Commit(found[i].Name, 0, "")
+			}
 		}
 	})
 }

@@ -192,8 +192,7 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &offsetAnswer{Err: &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
-				"no leader of stream %q partition %d answers: `tidewire why` shows an administrator the cause", o.Stream.Name, o.Partition)}}
+			a := &offsetAnswer{Err: errNoLeader(o.Stream, o.Partition)}
 			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = cs.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].lacksPartition() {
@@ -205,6 +204,11 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 	return answers
 }
 
+func errNoLeader(st *cluster.Stream, partition uint32) *wire.Error {
+	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}
+}
+
 // WithOffsets returns the names of the consumers with positions whose offsets a client may fetch in some stream. It returns a retriable error if a
 // partition that the client may read does not answer. may writes no refusals to the audit log.
 func (cs *Consumers) WithOffsets(ctx context.Context, may scope.Rights) (names []string, err error) {
@@ -214,7 +218,7 @@ func (cs *Consumers) WithOffsets(ctx context.Context, may scope.Rights) (names [
 	found, silent := cs.Routine(ctx)
 	for _, p := range silent {
 		if reads(p.Stream, nil) {
-			return nil, &raft.NotLeaderError{Group: p.Stream.Partitions[p.Partition].Group}
+			return nil, errNoLeader(p.Stream, uint32(p.Partition))
 		}
 	}
 	for _, c := range found {

@@ -172,6 +172,14 @@ func (c *Coordinator) Topics(group string) iter.Seq[string] {
 	return maps.Keys(topics)
 }
 
+// Streams returns JoinRequest.Streams of a member's latest request; nil if there is no such member.
+func (c *Coordinator) Streams(group, member string) map[string]uint64 {
+	if _, m, err := c.find(Ref{Group: group, Member: member}); err == nil {
+		return m.request.Streams
+	}
+	return nil
+}
+
 // HasMembers reports whether a group has any member.
 func (c *Coordinator) HasMembers(group string) bool {
 	g := c.groups[group]

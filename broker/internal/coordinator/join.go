@@ -24,8 +24,9 @@ type JoinRequest struct {
 	Rebalance time.Duration // how long it may take to join again; not positive: Session
 
 	ProtocolType string
-	Protocols    []Protocol // the one that it prefers comes first
-	Topics       []string   // to which it subscribes in any protocol, sorted
+	Protocols    []Protocol        // the one that it prefers comes first
+	Topics       []string          // to which it subscribes in any protocol, sorted
+	Streams      map[string]uint64 // the ids of the topics that exist; the coordinator only keeps them
 }
 
 // Protocol is a way to assign partitions, with what the leader needs to know of a member for it.

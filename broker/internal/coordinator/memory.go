@@ -62,7 +62,7 @@ func (r *JoinRequest) bytes() int64 {
 		size += itemBytes + len(p.Name) + len(p.Metadata)
 	}
 	for _, t := range r.Topics {
-		size += itemBytes + len(t)
+		size += 2*itemBytes + len(t) // also in Streams
 	}
 	return int64(size)
 }

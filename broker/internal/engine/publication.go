@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -17,23 +18,32 @@ type Publication struct {
 
 func newPublication() *Publication { return &Publication{done: make(chan error, 1)} }
 
-// Publish admits an encoded batch, and sends a copy to the replicas. It does not block. After an error, nothing was written.
-func (p *Producer) Publish(w *Workspace, encoded []byte) (*Publication, error) {
-	b, err := wire.ParsePublish(encoded)
-	if err != nil {
-		return nil, err
-	}
-	pub := newPublication()
+// Publish admits encoded batches, and sends copies of them to the replicas, in their order. It does not block. If one is not admitted, it sends
+// none. With an error, it also returns those that it has sent.
+func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.patient = true
-	if err := p.Admit(w, &b, nil, &pub.Batch); err != nil {
-		return nil, err
+	all := make([]*Publication, len(batches))
+	for i, encoded := range batches {
+		pub := newPublication()
+		b, err := wire.ParsePublish(encoded)
+		if err == nil {
+			err = p.Admit(w, &b, nil, &pub.Batch)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if pub.Keys != nil && len(batches) > 1 { // the next Admit uses their memory
+			pub.Keys = &raft.Keys{Records: slices.Clone(pub.Keys.Records)}
+		}
+		pub.Owner, all[i] = pub, pub
 	}
-	pub.Owner = pub
-	if err := p.Append(&pub.Batch, encoded); err != nil {
-		return nil, err
+	defer Flush(p.part)
+	for i, pub := range all {
+		if err := p.Append(&pub.Batch, batches[i]); err != nil {
+			return all[:i], err
+		}
 	}
-	Flush(p.part)
-	return pub, nil
+	return all, nil
 }
 
 // Congested returns after how long the log may take a batch that it has refused only for the moment. For other errors it returns 0.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -115,13 +116,26 @@ type converter struct {
 	workspace engine.Workspace
 }
 
-// convert returns p as one native batch of a stream, which is valid until the next call. A record without a time gets now.
-func (v *converter) convert(p *produced, st *cluster.Stream, now int64) ([]byte, error) {
+// mostParts is how many native batches one batch may become.
+const mostParts = 4
+
+// convert returns p as a native batch of a stream, which is valid until the next call. A record without a time gets now. Headers for
+// which leftOver holds are dropped.
+//
+// Nulls take more room in a native batch. So a full batch of deletions, which clients send with their default settings, becomes several.
+func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
 	raw, err := v.unpack(p.codec, p.records)
 	if err != nil {
 		return nil, err
 	}
-	v.builder.Reset(v.native[:0], wire.MaxBatch)
+	v.native = v.native[:0]
+	v.builder.Reset(v.native, wire.MaxBatch)
+	finish := func(next int) {
+		from := len(v.native)
+		v.native = v.builder.Finish(p.sequence+uint64(next-v.builder.Count()), p.codec != uncompressed)
+		parts = append(parts, v.native[from:])
+		v.builder.Reset(v.native, wire.MaxBatch)
+	}
 	all := fields{b: raw}
 	for i := range p.count {
 		f := fields{b: all.bytes()}
@@ -135,10 +149,18 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64) ([]byte,
 		if st.KeepLatest > 0 && len(r.Key) == 0 {
 			return nil, refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
 		}
-		switch err := v.records.Append(&v.builder, st.Name, &r); {
+		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
+		err := v.records.Append(&v.builder, st.Name, &r)
+		if errors.Is(err, wire.ErrFull) && len(parts) < mostParts-1 {
+			finish(i)
+			err = v.records.Append(&v.builder, st.Name, &r)
+		}
+		switch {
 		case err == nil:
-		case errors.Is(err, wire.ErrFull) || errors.As(err, new(*wire.TooLargeError)):
-			return nil, batchTooLarge(max(len(raw), wire.MaxBatch+1), true)
+		case errors.Is(err, wire.ErrFull):
+			return nil, refused(kerr.MessageTooLarge, "With their subjects, the records of this batch take over %d MiB. Lower batch.size.", mostParts)
+		case errors.As(err, new(*wire.TooLargeError)):
+			return nil, refused(kerr.MessageTooLarge, "Record %d of this batch is too large: %v", i, err)
 		default:
 			return nil, refused(kerr.InvalidRecord, "Record %d of this batch: %v", i, err)
 		}
@@ -146,8 +168,8 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64) ([]byte,
 	if len(all.b) > 0 {
 		return nil, errRecords
 	}
-	v.native = v.builder.Finish(p.sequence, p.codec != uncompressed)
-	return v.native, nil
+	finish(p.count)
+	return parts, nil
 }
 
 // noTime stands for a time that is not known.

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -36,7 +37,10 @@ func (c *conn) purge(p *replica.Partition, below int64) error {
 		return err
 	}
 	e := admin.Erase{Stream: p.Stream().ID, Partition: &p.Number}
-	if below != latest {
+	switch {
+	case below < latest:
+		return refused(kerr.OffsetOutOfRange, "No record has the offset %d.", below)
+	case below != latest:
 		e.Before = &wire.Start{From: wire.FromOffset, Value: uint64(below)}
 	}
 	_, err := c.caller.Erase(ctx, e)

@@ -144,6 +144,9 @@ func (c *conn) asMember(r coordinator.Ref, do func(all *coordinator.Coordinator,
 		err := c.readsTopics(c.caller.May, all.Topics(r.Group))
 		switch {
 		case err == nil:
+			if err := c.sameStreams(all, now, r); err != nil {
+				return err
+			}
 			return do(all, now)
 		case !errors.Is(err, auth.ErrDenied):
 			return err
@@ -153,6 +156,30 @@ func (c *conn) asMember(r coordinator.Ref, do func(all *coordinator.Coordinator,
 		_ = all.Leave(now, r) // or the others would wait for it
 		return deniedGroup(r.Group, err)
 	})
+}
+
+// streamsOf returns the ids of the streams of those topics that exist.
+func (c *conn) streamsOf(topics []string) map[string]uint64 {
+	ids, state := make(map[string]uint64), c.door.Catalog.State()
+	for _, topic := range topics {
+		if st := state.Stream(topic); st != nil {
+			ids[topic] = st.ID
+		}
+	}
+	return ids
+}
+
+// sameStreams removes a member if one of its topics was made anew since it joined. Clients know topics only by name, so it would go on at its
+// old offsets, and skip the records before them. As a new member, it asks for the offsets again.
+func (c *conn) sameStreams(all *coordinator.Coordinator, now time.Time, r coordinator.Ref) error {
+	state := c.door.Catalog.State()
+	for topic, id := range all.Streams(r.Group, r.Member) {
+		if st := state.Stream(topic); st != nil && st.ID != id {
+			_ = all.Leave(now, r)
+			return refused(kerr.UnknownMemberID, "The topic %s was deleted and made anew. The members of the group %s join again, and have no offsets there.", topic, r.Group)
+		}
+	}
+	return nil
 }
 
 // deniedGroup returns the error for a client that may not read a topic of a group. Other errors stay as they are.
@@ -196,7 +223,7 @@ func (c *conn) groupCode(err error, again *kerr.Error) int16 {
 		return c.refuse(kerr.GroupAuthorizationFailed, told.Message)
 	case told.Code == wire.CodeTooLarge:
 		return c.refuse(kerr.OffsetMetadataTooLarge, told.Message)
-	case told.Code == wire.CodeOverloaded:
+	case told.Code == wire.CodeOverloaded, told.Code == wire.CodeNotLeader && again == kerr.CoordinatorLoadInProgress: // clients repeat these in silence
 		return c.refuse(again, told.Message)
 	case told.Bits&wire.ErrorRetriable != 0:
 		return again.Code

@@ -192,6 +192,34 @@ func TestGroupsOnOneNode(t *testing.T) {
 		g.has("short", 0, -1, "")
 	})
 
+	t.Run("a stream with more subjects and partitions", func(t *testing.T) {
+		st, g := groupTopic(t, n, "grows", 3), dialGroup(t, n, "growing")
+		g.is(g.commit("grows", 0, 1, ""), nil)
+		Grow(t, n, "grows", 2)
+		g.has("grows", 1, 0, "")
+		subjects := append(slices.Clone(st.Subjects), "more")
+		if _, err := Operator(n).UpdateStream(t.Context(), "grows", cluster.StreamUpdate{Subjects: subjects}, false); err != nil {
+			t.Fatal(err)
+		}
+		g.is(g.commit("grows", 0, 2, ""), nil)
+		g.is(g.commit("grows", 1, 0, ""), nil)
+		if c := show(t, "growing"); !slices.Equal(c.Filters, subjects) {
+			t.Errorf("the consumer is %v", c)
+		}
+	})
+
+	t.Run("a topic that is made anew", func(t *testing.T) {
+		groupTopic(t, n, "anew", 5)
+		g := dialGroup(t, n, "stays")
+		g.lead("anew", "later")
+		groupTopic(t, n, "later", 1)
+		g.is(g.commit("anew", 0, 5, ""), nil)
+		api.Delete("anew")
+		groupTopic(t, n, "anew", 10)
+		g.is(g.commit("anew", 0, 10, ""), kerr.UnknownMemberID)
+		g.has("anew", 0, -1, "")
+	})
+
 	t.Run("native clients", func(t *testing.T) {
 		g, native := dialGroup(t, n, "shared"), ConnectConsumer(t, n)
 		g.is(g.commit("orders", 0, 8, ""), nil)
@@ -199,10 +227,15 @@ func TestGroupsOnOneNode(t *testing.T) {
 		native.Owns(corr, wire.OwnershipGranted, 8)
 		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		said(t, "Tidewire's own clients use the consumer shared. Choose another group.id.")
-		g.is(g.delete(), kerr.GroupAuthorizationFailed)
+		g.is(g.delete(), kerr.GroupIDNotFound)
 		_ = native.Conn.Close()
-		Eventually(t, "the group takes over", func() bool { return g.commit("orders", 0, 9, "") == 0 })
-		if c := show(t, "shared"); !slices.Equal(c.Filters, orders.Subjects) || c.Lag.Records != 1 {
+		Eventually(t, "the native member has gone", func() bool { return !slices.Contains(show(t, "shared").Members, "m") })
+		g.is(g.fetch("orders", 0).ErrorCode, kerr.GroupAuthorizationFailed) // its consumer reads only a part of the stream
+		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
+		PutConsumer(t, n, orders.ID, "whole", Positions(orders.Subjects...))
+		g = dialGroup(t, n, "whole")
+		g.is(g.commit("orders", 0, 9, ""), nil)
+		if c := show(t, "whole"); c.Lag.Records != 1 {
 			t.Errorf("the consumer is %v", c)
 		}
 

@@ -27,11 +27,15 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		r.Topics = append(r.Topics, subscribed(req.ProtocolType, p.Metadata)...)
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
+	r.Streams = c.streamsOf(r.Topics)
 	joined, err := await(c, func(answer func(coordinator.Joined, error)) error {
 		return c.inGroup(r.Group, func(all *coordinator.Coordinator, now time.Time) error {
 			err := c.readsTopics(c.caller.May, slices.Values(r.Topics))
 			if err == nil {
 				err = c.readsTopics(c.caller.May, all.Topics(r.Group))
+			}
+			if err == nil {
+				err = c.sameStreams(all, now, coordinator.Ref{Group: r.Group, Member: r.Member})
 			}
 			if err == nil {
 				all.Join(now, r, answer)

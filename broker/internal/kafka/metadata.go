@@ -114,8 +114,10 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
 	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
-		if up[info.Leader] = true; info.Leader == 0 {
+		if guessed := info.Epoch == 0; info.Leader == 0 || guessed && !up[info.Leader] {
 			p.Leader, p.ErrorCode = -1, kerr.LeaderNotAvailable.Code
+		} else {
+			up[info.Leader] = true
 		}
 		for _, node := range info.Replicas.IDs() {
 			if p.Replicas = append(p.Replicas, int32(node)); up[node] {

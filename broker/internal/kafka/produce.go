@@ -4,17 +4,20 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -41,9 +44,9 @@ type producing struct {
 // storing is one batch on its way to the log.
 type storing struct {
 	producer *engine.Producer
-	pub      *engine.Publication
-	bytes    int
-	err      error // if set, nothing was written
+	parts    []*engine.Publication // that the log has taken; see converter.convert
+	bytes    int                   // of the parts
+	err      error                 // why the log has not taken all parts
 }
 
 func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
@@ -151,34 +154,70 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 		return err
 	}
 	s.producer.Kafka = true
-	for err = p.publish(s, st, &batch); err != nil; err = p.publish(s, st, &batch) {
+	now := p.door.Config().Clock().UnixMilli()
+	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
 		wait := engine.Congested(err)
 		if wait == 0 {
 			return p.explain(err, s.producer, st)
 		}
 		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
 		if !p.door.Pause(wait) || p.ctx.Err() != nil {
-			return refused(kerr.RequestTimedOut, "%v. Nothing was stored.", err)
+			return refused(kerr.RequestTimedOut, "%v", err)
 		}
 	}
-	p.meter.Charge(usage.Store, batch.count, s.bytes)
 	p.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
 	return nil
 }
 
-func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced) error {
+// publish hands those parts of a batch to the log that it has not taken yet.
+func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now int64) error {
 	if err := p.meter.MayStore(); err != nil {
 		return err
 	}
 	v := <-p.door.converters
 	defer func() { p.door.converters <- v }()
-	native, err := v.convert(batch, st, p.door.Config().Clock().UnixMilli())
+	parts, err := v.convert(batch, st, now, p.leftOver(st))
 	if err != nil {
 		return err
 	}
-	s.bytes = len(native)
-	s.pub, err = s.producer.Publish(&v.workspace, native)
+	parts = parts[len(s.parts):]
+	sent, err := s.producer.Publish(&v.workspace, parts)
+	for i, pub := range sent {
+		s.parts, s.bytes = append(s.parts, pub), s.bytes+len(parts[i])
+		p.meter.Charge(usage.Store, int(pub.Count), len(parts[i]))
+	}
 	return err
+}
+
+// mostOrigins is how many other streams leftOver looks for in one batch. Each search compares with all streams.
+const mostOrigins = 64
+
+// leftOver returns a function that reports whether a header names a subject of another stream that the client may read. Programs copy the
+// headers of a fetched record when they pass it on to another topic, and st can never capture that subject.
+func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
+	var origins []*cluster.Stream
+	searches := 0
+	return func(h wire.Header) bool {
+		if string(h.Name) != kafkarecord.SubjectHeader {
+			return false
+		}
+		subject := string(h.Value)
+		if st.Captures(subject) {
+			return false
+		}
+		if slices.ContainsFunc(origins, func(o *cluster.Stream) bool { return o.Captures(subject) }) {
+			return true
+		}
+		if searches++; searches > mostOrigins {
+			return false
+		}
+		other := c.door.Catalog.State().StreamOf(subject)
+		if other == nil || other.ID == st.ID || !c.caller.Could(auth.Read, "", other.AllSubjects()...) {
+			return false
+		}
+		origins = append(origins, other)
+		return true
+	}
 }
 
 // explain returns what a client learns if the engine has refused its batch.
@@ -200,11 +239,9 @@ func (p *producing) await(meter *usage.Meter) (failed *kmsg.ProduceResponseTopic
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
 			s, told := &stored[0], &t.Partitions[i]
-			if stored = stored[1:]; s.err == nil {
-				s.err = p.outcome(s, meter)
-			}
-			if s.err == nil {
-				told.BaseOffset, told.LogStartOffset = int64(s.pub.Offset), int64(s.producer.Partition().Start())
+			if stored = stored[1:]; len(s.parts) > 0 {
+				told.BaseOffset, s.err = p.outcome(s, meter)
+				told.LogStartOffset = int64(s.producer.Partition().Start())
 			}
 			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
 				failed = told
@@ -214,14 +251,27 @@ func (p *producing) await(meter *usage.Meter) (failed *kmsg.ProduceResponseTopic
 	return failed
 }
 
-// outcome waits for a batch that the log has taken. After any error the batch may be stored, and only REQUEST_TIMED_OUT tells a client that.
-func (p *producing) outcome(s *storing, meter *usage.Meter) error {
-	count := p.door.port.Counts()
-	if err := s.pub.Wait(p.ctx); err != nil {
-		meter.Charge(usage.Store, -int(s.pub.Count), -s.bytes)
-		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))
-		return refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
+// outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be stored, and only
+// REQUEST_TIMED_OUT tells a client that.
+func (p *producing) outcome(s *storing, meter *usage.Meter) (offset int64, err error) {
+	records, apart := 0, false
+	err = s.err
+	for _, pub := range s.parts {
+		if err == nil {
+			err = pub.Wait(p.ctx)
+		}
+		apart = apart || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+		records += int(pub.Count)
 	}
-	count.Acknowledged(s.pub.Count, int64(s.bytes))
-	return nil
+	count := p.door.port.Counts()
+	if err != nil {
+		meter.Charge(usage.Store, -records, -s.bytes)
+		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))
+		return -1, refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
+	}
+	count.Acknowledged(uint32(records), int64(s.bytes))
+	if apart { // other records lie between its parts, and clients count on from the first offset
+		return -1, nil
+	}
+	return int64(s.parts[0].Offset), nil
 }

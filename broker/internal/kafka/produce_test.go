@@ -90,6 +90,13 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 	if r, err := nodetest.ReplicaOn(t, n, st).Record(3); err != nil || string(r.Subject) != "orders.eu" || r.HeaderCount() != 0 {
 		t.Errorf("native readers get %+v, %v", r, err)
 	}
+
+	// A program may pass a record on with the headers that it has fetched.
+	c.create("retries", 1)
+	c.stores("retries", batchOf(sent[3], sent[3]), 0)
+	if got := c.fetch("retries", 0); len(got) != 2 || len(got[1].Headers) != 0 {
+		t.Errorf("%+v", got)
+	}
 }
 
 func TestRefusedBatches(t *testing.T) {
@@ -134,6 +141,52 @@ func TestRefusedBatches(t *testing.T) {
 	old.Version = 2
 	wantCode(t, askRaw[*kmsg.ProduceResponse](c, old).Topics[0].Partitions[0].ErrorCode, nil, kerr.UnsupportedVersion, "")
 	c.holds("a", 0, "")
+}
+
+func TestFullBatchOfDeletions(t *testing.T) {
+	t.Parallel()
+	c := dialRaw(t, loneNode(t))
+	c.create("a", 1, "cleanup.policy=compact")
+	records := make([]kmsg.Record, 60_000)
+	for i := range records {
+		records[i].Key = fmt.Appendf(nil, "%07d", i)
+	}
+	b := batchOf(records...)
+	b.ProducerID, b.ProducerEpoch, b.FirstSequence = c.newProducer(), 0, 0
+	if len(b.Records) > 1_000_000 {
+		t.Fatalf("no client sends %d bytes", len(b.Records))
+	}
+	c.stores("a", b, 0)
+	c.stores("a", b, 0)
+	if end := c.offsetAt("a", -1).Offset; end != 60_000 {
+		t.Fatalf("%d records", end)
+	}
+	for at := 0; at < len(records); {
+		for _, r := range c.fetch("a", int64(at)) {
+			if !bytes.Equal(r.Key, records[at].Key) || r.Value != nil || r.Offset != int64(at) {
+				t.Fatalf("record %d is %+v", at, r)
+			}
+			at++
+		}
+	}
+
+	// If its last record is refused, nothing of it is stored.
+	records[len(records)-1].Headers = []kmsg.Header{{Key: "Tidewire-Record-Subject", Value: []byte("b")}}
+	c.refuses("a", batchOf(records...), kerr.InvalidRecord, "does not capture")
+	c.stores("a", batchOf(records[0]), 60_000)
+}
+
+func TestPartitionOnNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := nodetest.StartCluster(t, 3, withDoor)
+	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Partitions: 3, Replicas: 1})
+	lost := slices.IndexFunc(st.Partitions, func(p cluster.Partition) bool { return p.Nodes[0] == nodes[2].Identity.Node })
+	nodes[2].Abort()
+	nodetest.Eventually(t, "the partition has no leader", func() bool {
+		told := dialRaw(t, nodes[0]).metadata("a")
+		p := told.Topics[0].Partitions[lost]
+		return len(told.Brokers) == 2 && p.Leader == -1 && p.ErrorCode == kerr.LeaderNotAvailable.Code && len(p.OfflineReplicas) == 1
+	})
 }
 
 // numbered returns a batch of an idempotent producer.
