@@ -1,4 +1,4 @@
-package usage_test
+package engine_test
 
 import (
 	"context"
