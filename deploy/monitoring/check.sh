@@ -8,4 +8,4 @@ promtool test rules alerts_test.yaml
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
 ../../build/tidewire generate dashboards "$out" >/dev/null
-(cd decode && go run '-gcflags=github.com/grafana/...=-N -l' . "$out"/*.json) # compiles faster without optimization
+(cd decode && go run '-gcflags=github.com/grafana/...=-N -l -dwarf=false' . "$out"/*.json) # compiles faster without optimization

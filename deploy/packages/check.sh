@@ -9,7 +9,8 @@ fail() { echo "$*" >&2; exit 1; }
 
 arch=$(go env GOARCH)
 [ -x ../../build/tidewire ] || make -s -C ../.. build
-go run . -quick -only archive,deb -program ../../build/tidewire -platforms "linux/$arch" -out "$dir/release" >"$dir/log" || { cat "$dir/log"; exit 1; }
+# Without inlining, the libraries compile a third faster.
+go run '-gcflags=github.com/...=-l -dwarf=false' . -quick -only archive,deb -program ../../build/tidewire -platforms "linux/$arch" -out "$dir/release" >"$dir/log" || { cat "$dir/log"; exit 1; }
 (cd "$dir/release" && sha256sum --quiet --check SHA256SUMS)
 
 dpkg-deb -x "$dir"/release/*.deb "$dir/root"
