@@ -37,8 +37,8 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores,
 # and the slowest begin first.
-SLOW := ./storage ./cmd/tidewire ./broker/internal/native ./broker/internal/replica
-SLOW += ./raft ./broker/internal/gateway ./broker/internal/upkeep ./broker/latest ./cluster ./broker/internal/usage
+SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/native ./broker/internal/replica
+SLOW += ./broker/internal/gateway ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
 unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
 	$(GOTEST) -vet=off -p 4 -timeout 20m ./test $(SLOW) ./...
@@ -57,9 +57,11 @@ race: race-packages race-nodes ## run the tests under the race detector, some en
 
 # With TAGS=faults, it also runs the tests of these packages that need root. The table of the doors runs alone: its ten nodes share one
 # process, and under the race detector they lose their leaders when that gets too little processor time.
+# A test file has the constraint !race if its tests run on one goroutine, or check only what commands print: unit has shown all that they can.
+# The other tests wait more, so more packages run at once than in unit.
 race-packages:
 	$(GOTEST) -vet=off -race -tags "$(TAGS)" -timeout 20m ./broker/internal/doors
-	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 4 -timeout 20m $(SLOW) $$($(GO) list ./... | grep -v -e /test -e /doors)
+	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 20m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /doors)
 
 race-nodes:
 	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test

@@ -123,7 +123,7 @@ func (l *log) batches() (all []string) {
 		at := r.Base
 		for rest := r.Batches; len(rest) > 0; {
 			b, _ := wire.ParseBatch(rest)
-			all = append(all, fmt.Sprintf("%d %d %x", at, r.Time, b.Bytes))
+			all = append(all, fmt.Sprintf("%d %d ", at, r.Time)+string(b.Bytes))
 			at += uint64(b.Span)
 			rest = rest[len(b.Bytes):]
 		}

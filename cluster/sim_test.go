@@ -1,3 +1,5 @@
+//go:build !race
+
 package cluster
 
 import (
@@ -27,9 +29,6 @@ var simShapes = []struct{ nodes, zones int }{{3, 0}, {4, 0}, {5, 0}, {6, 3}, {5,
 // For a short run, -run TestSimulation/seed=7$ does that.
 func TestSimulation(t *testing.T) {
 	first, seeds, lasts, faultsEvery := uint64(1), len(simShapes), 18*time.Hour, 20*time.Minute
-	if raceEnabled { // it is five times as slow, and a simulation has one goroutine
-		seeds = 7
-	}
 	if *simSeeds > 0 {
 		first, seeds, lasts, faultsEvery = *simFirst, *simSeeds, time.Duration(*simDays)*simDay, 0
 	}

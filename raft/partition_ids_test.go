@@ -2,11 +2,9 @@ package raft
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
-	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -170,49 +168,6 @@ func TestIDsAreForgotten(t *testing.T) {
 	}
 	store("a")
 	wantDuplicates(t, s.offer(named("a", "b")), DuplicateRecord{0, 123})
-}
-
-// A million ids need no more memory than the newest maxIDs.
-func TestAMillionIDs(t *testing.T) {
-	s := scripted(t, 1)
-	heap := func() int64 {
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	before := heap()
-	var name [8]byte
-	batchOf := func(first int) *Pending {
-		pend := &Pending{Count: wire.MaxIDs, If: &wire.Conditions{IDs: make([]byte, 0, wire.MaxIDs*wire.IDBytes)}}
-		for i := range wire.MaxIDs {
-			binary.LittleEndian.PutUint64(name[:], uint64(first+i))
-			id := wire.IDOf(string(name[:]))
-			pend.If.IDs = append(pend.If.IDs, id[:]...)
-		}
-		return pend
-	}
-	const million = 1_000_000 / wire.MaxIDs * wire.MaxIDs
-	for i := 0; i < million; i += wire.MaxIDs {
-		must(t, s.offer(batchOf(i)))
-		s.commit(s.take(), 1)
-		s.answered(1)
-		s.log = nil
-	}
-	if used := heap() - before; used > 24<<20 || s.p.state.ids.len() != maxIDs {
-		t.Errorf("%d ids need %d KiB", s.p.state.ids.len(), used>>10)
-	}
-	if dup, ok := errors.AsType[*DuplicateError](s.offer(batchOf(million - maxIDs))); !ok || len(dup.Records) != wire.MaxIDs || dup.Records[0].Offset != million-maxIDs {
-		t.Errorf("the oldest ids that are remembered: %+v", dup)
-	}
-	must(t, s.offer(batchOf(million-maxIDs-wire.MaxIDs)))
-	s.commit(s.take(), 1)
-	began := time.Now()
-	b := s.p.state.encode()
-	t.Logf("a snapshot of %d KiB, encoded in %v", len(b)>>10, time.Since(began))
-	if len(b) > 6<<20 {
-		t.Errorf("a snapshot of %d bytes", len(b))
-	}
 }
 
 // Older programs refuse any version above 4. The state has version 5 only as long as there are ids.

@@ -1,3 +1,5 @@
+//go:build !race
+
 package storage_test
 
 import (
@@ -312,10 +314,10 @@ func (v *sampleLog) checkUsable(fsys *crashfs.FS, cfg storage.Config, l *storage
 
 func TestCorruption(t *testing.T) {
 	for i := range 4 {
-		clean, reused, stride := i%2 == 0, i >= 2, raceStride
+		clean, reused, stride := i%2 == 0, i >= 2, 1
 		v := newSampleLog(t, clean, reused)
 		if reused {
-			stride *= 23 // there are more bytes to damage
+			stride = 23 // there are more bytes to damage
 		}
 		for name, data := range v.files {
 			t.Run(fmt.Sprintf("clean=%v/reused=%v/%s", clean, reused, strings.TrimPrefix(name, "p/1/")), func(t *testing.T) {

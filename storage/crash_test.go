@@ -1,3 +1,5 @@
+//go:build !race
+
 package storage_test
 
 import (
@@ -365,7 +367,7 @@ func TestCrash(t *testing.T) {
 				}
 			}
 			stop := 1
-			for ; !crash(func(*crashfs.FS) {}, from, stop, 8, report); stop += raceStride {
+			for ; !crash(func(*crashfs.FS) {}, from, stop, 8, report); stop++ {
 			}
 			if stop < 100 {
 				t.Errorf("the scenario had only %d steps", stop)
@@ -386,7 +388,7 @@ func TestCrashSettled(t *testing.T) {
 					t.FailNow()
 				}
 			}
-			for stop := 1; ; stop += raceStride {
+			for stop := 1; ; stop++ {
 				fsys := crashfs.New()
 				fsys.StopAt = stop
 				s := newScenario(fsys, from)
@@ -409,7 +411,7 @@ func TestCrashFindsMissingSyncs(t *testing.T) {
 		for _, from := range []pooling{noPool, recycled} {
 			t.Run(fmt.Sprintf("%s, pool %d", name, from), func(t *testing.T) {
 				violations := 0
-				for stop := 1; !crash(lie, from, stop, 3, func(error) { violations++ }); stop += max(5, raceStride) {
+				for stop := 1; !crash(lie, from, stop, 3, func(error) { violations++ }); stop += 5 {
 				}
 				if violations == 0 {
 					t.Fatal("no violation was found")

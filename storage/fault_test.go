@@ -1,3 +1,5 @@
+//go:build !race
+
 package storage_test
 
 import (
@@ -21,7 +23,7 @@ func TestFaults(t *testing.T) {
 	for fault, from := range map[error]pooling{syscall.EIO: recycled, syscall.ENOSPC: noPool} {
 		t.Run(fault.Error(), func(t *testing.T) {
 			t.Parallel()
-			for at := 1; ; at += raceStride {
+			for at := 1; ; at++ {
 				if over, err := failOnce(fault, from, at); err != nil {
 					t.Fatalf("fault at step %d: %v", at, err)
 				} else if over {

@@ -1,3 +1,5 @@
+//go:build !race
+
 package storage_test
 
 import (
@@ -208,7 +210,7 @@ func (m *machine) Check(t *rapid.T) {
 }
 
 func TestAgainstModel(t *testing.T) {
-	for n := range max(8/raceStride, 1) { // rapid draws a hundred runs each
+	for n := range 8 { // rapid draws a hundred runs each
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			rapid.Check(t, func(t *rapid.T) {

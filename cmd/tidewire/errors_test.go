@@ -1,3 +1,5 @@
+//go:build !race
+
 package main
 
 import (
@@ -11,7 +13,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -207,6 +208,3 @@ func TestUnknownErrors(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// numbered is how every error begins.
-var numberedError = regexp.MustCompile(`(?m)error TW-\d{4}:|^\s*"id": "TW-\d{4}"`)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	debug.SetGCPercent(400) // as in a real node
 	// gnet's package has a pool of goroutines that lasts as long as the process.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
@@ -60,6 +62,9 @@ func newCLI(t *testing.T, n *broker.Node) *cli {
 	}
 	return c
 }
+
+// numberedError is how every error begins.
+var numberedError = regexp.MustCompile(`(?m)error TW-\d{4}:|^\s*"id": "TW-\d{4}"`)
 
 func (c *cli) run(args ...string) result {
 	c.t.Helper()

@@ -1,3 +1,5 @@
+//go:build !race
+
 // Package layout tests the structure of the module: which package may import which, and which packages a program
 // gets when it imports the client.
 package layout
@@ -80,7 +82,9 @@ type listed struct {
 // list runs go list on the module with args, which are flags and patterns.
 func list(t *testing.T, args ...string) []listed {
 	t.Helper()
-	cmd := exec.Command("go", append([]string{"list", "-json"}, args...)...)
+	// Without a list of fields, go list also finds out which packages are stale, and for that it reads all their files.
+	const fields = "ImportPath,Dir,GoFiles,IgnoredGoFiles,Imports,TestImports,XTestImports,Standard,Module"
+	cmd := exec.Command("go", append([]string{"list", "-json=" + fields}, args...)...)
 	cmd.Dir = "../.."
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
