@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -26,23 +26,24 @@ $(BIN): $(SOURCES)
 demo: build ## publish a text, kill the node, read everything back [NODES=3] [FILE=path] [KEEP=1]
 	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
-test: lint unit nats ## run the tests that need only Go and make, as any user: lint, unit, nats
+test: lint unit ## run the tests that need only Go and make, as any user: lint, unit, nats, kafka
+	$(MAKE) --no-print-directory --jobs 2 --output-sync nats kafka # these mostly wait
 
-test-system: tools ## run the tests that need root or other programs: deploy-check, faults, race, smoke, nats-js
-	$(MAKE) --no-print-directory deploy-check faults race-packages TAGS=faults
-	$(MAKE) --no-print-directory --jobs 3 --output-sync race-nodes smoke nats-js # these mostly wait
+test-system: tools ## run the tests that need root or other programs: deploy-check, faults, race, smoke, nats-js, kafka-others
+	$(MAKE) --no-print-directory faults race-packages TAGS=faults
+	$(MAKE) --no-print-directory --jobs 4 --output-sync race-nodes smoke deploy-check kafka-others nats-js # deploy-check compiles while the others wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
 
-# lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores,
-# and the slowest begin first.
+# lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
+# Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
 SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/native ./broker/internal/replica
 SLOW += ./broker/internal/gateway ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
 unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
 	$(GOTEST) -vet=off -p 4 -timeout 20m ./test $(SLOW) ./...
-	cd bench/peers && $(GO) test ./...
+	cd bench/peers && $(GO) test -vet=off ./...
 
 # The tests in files with one of these tags. unit runs the others.
 SYSTEM_TAGS  := faults,python
@@ -57,7 +58,7 @@ race: race-packages race-nodes ## run the tests under the race detector, some en
 
 # With TAGS=faults, it also runs the tests of these packages that need root. The table of the doors runs alone: its ten nodes share one
 # process, and under the race detector they lose their leaders when that gets too little processor time.
-# A test file has the constraint !race if its tests run on one goroutine, or check only what commands print: unit has shown all that they can.
+# A test file has the constraint !race if its tests run on one goroutine, enumerate damage, or check only what commands print: unit runs them.
 # The other tests wait more, so more packages run at once than in unit.
 race-packages:
 	$(GOTEST) -vet=off -race -tags "$(TAGS)" -timeout 20m ./broker/internal/doors
@@ -81,21 +82,31 @@ fuzz: ## run each fuzz target for FUZZTIME (30s)
 
 # nats-tests runs the tests $(1) of test/nats against a node and a NATS server, and with the tests $(2) against a cluster.
 define nats-tests
-	cd test/nats && $(GO) test -count 1 -run '^Test($(1))' .
-	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test($(1)$(2))' .
-	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test($(1))' .
+	cd test/nats && $(GO) test -count 1 -vet=off -run '^Test($(1))' .
+	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -vet=off -run '^Test($(1)$(2))' .
+	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -vet=off -run '^Test($(1))' .
 endef
 
 nats: build build/nats-server ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command]
 	cd test/nats && $(GO) vet .
 	$(call nats-tests,Core|Publish|Consume|KV$(if $(ALL),|CLI),|Cluster)
-	cd test/nats && $(GO) test -count 1 -run '^TestSame$$' .
+	cd test/nats && $(GO) test -count 1 -vet=off -run '^TestSame$$' .
 
 nats-js: build build/nats-server test/nats/js/node_modules ## do the same with the JavaScript client; needs npm
 	$(call nats-tests,JavaScript)
 
-test/nats/js/node_modules: test/nats/js/package-lock.json
-	cd test/nats/js && npm ci --ignore-scripts --no-audit --no-fund --loglevel error
+kafka: build ## run Go programs written for Kafka against clusters, also under kills and cuts, and test the mirror
+	cd test/kafka && $(GO) vet -tags franz ./...
+	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOtherClients$$' ./...
+
+kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, kcat and confluent-kafka; needs npm, kcat and python3-confluent-kafka
+	cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOtherClients$$' .
+
+kafka-franz: build ## run franz-go's own tests against a cluster [RUN=regexp]
+	cd test/kafka && FRANZ_RUN='$(RUN)' $(GO) test -count 1 -vet=off -timeout 20m -tags franz -run '^TestFranzSuite$$' -v .
+
+test/%/js/node_modules: test/%/js/package-lock.json
+	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund --loglevel error
 
 # bench/peers is a separate module, so that its dependencies are not those of Tidewire.
 build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html
