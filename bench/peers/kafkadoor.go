@@ -4,6 +4,7 @@ import (
 	"context"
 	"os/exec"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -12,7 +13,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// kafkaDoor is Tidewire with its load from franz-go, a client of Kafka. The client is idempotent, and has its defaults but for compression.
+// kafkaDoor is Tidewire with its load from franz-go, a client of Kafka. The client is idempotent, and has its defaults but for compression
+// and a pool of records.
 type kafkaDoor struct{ tidewire }
 
 func (kafkaDoor) Name() string { return "tidewire-kafka" }
@@ -53,7 +55,7 @@ func (p kafkaPublisher) Close() error {
 
 func (kafkaDoor) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
 	r, began := &bench.Result{Workload: "sub", Subject: subject, Partitions: 1, Connections: 1}, time.Now()
-	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ConsumeTopics(subject))
+	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ConsumeTopics(subject), kgo.WithPools(new(recordPool)))
 	if err != nil {
 		return nil, err
 	}
@@ -63,11 +65,26 @@ func (kafkaDoor) Replay(ctx context.Context, address string, spec Spec) (*bench.
 		if err := fetched.Err(); err != nil {
 			return nil, err
 		}
-		fetched.EachRecord(func(record *kgo.Record) { r.Records, r.Bytes = r.Records+1, r.Bytes+uint64(len(record.Value)) })
+		fetched.EachRecord(func(record *kgo.Record) {
+			r.Records, r.Bytes = r.Records+1, r.Bytes+uint64(len(record.Value))
+			record.Recycle()
+		})
 	}
 	r.Took = time.Since(began)
 	return r, nil
 }
+
+// recordPool lets franz-go use the memory of records again, as Tidewire's client does with LentRecords.
+type recordPool struct{ sync.Pool }
+
+func (p *recordPool) GetRecords(n int) []kgo.Record {
+	if records, ok := p.Get().(*[]kgo.Record); ok && cap(*records) >= n {
+		return (*records)[:n]
+	}
+	return make([]kgo.Record, n)
+}
+
+func (p *recordPool) PutRecords(records []kgo.Record) { p.Put(&records) }
 
 // kafkaClientCases compare franz-go with Tidewire's own client. vary places a load on one node or on three.
 func kafkaClientCases(prefix string, vary func(Spec) Spec) []Case {
