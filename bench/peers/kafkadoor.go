@@ -88,9 +88,9 @@ func (p *recordPool) PutRecords(records []kgo.Record) { p.Put(&records) }
 
 // kafkaClientCases compare franz-go with Tidewire's own client. vary places a load on one node or on three.
 func kafkaClientCases(prefix string, vary func(Spec) Spec) []Case {
-	both := []Entry{{System: "tidewire"}, {System: "tidewire-kafka"}}
+	both, half := []Entry{{System: "tidewire-kafka"}, {System: "tidewire"}}, []Goal{{Than: "tidewire", Reach: 0.5}}
 	return []Case{
-		{Name: prefix + "franz-go, batching", Spec: vary(publishing(1, inFlight, perBatch, 128)), Metric: throughput, Entries: both, WarmsItself: true},
-		{Name: prefix + "franz-go, replay", Spec: vary(Spec{Kind: replay, Size: 128}), Fill: 2_000_000, Metric: throughput, Entries: both},
+		{Name: prefix + "franz-go, batching", Spec: vary(publishing(1, inFlight, perBatch, 128)), Metric: throughput, Entries: both, Goals: half, WarmsItself: true},
+		{Name: prefix + "franz-go, replay", Spec: vary(Spec{Kind: replay, Size: 128}), Fill: 2_000_000, Metric: throughput, Entries: both, Goals: half},
 	}
 }

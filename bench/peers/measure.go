@@ -434,10 +434,13 @@ func (r *Row) best(system string) (*Column, error) {
 	return best, nil
 }
 
-// mine returns the column of Tidewire's best client: of its own ones, or of those of NATS if the row has only these.
+// mine returns the column of Tidewire's best client: of its own ones, or of those of NATS if the row has only these. A row with a
+// client of Kafka is about that one.
 func (r *Row) mine() (*Column, error) {
-	if c, err := r.best("tidewire"); err == nil {
-		return c, nil
+	for _, system := range []string{"tidewire-kafka", "tidewire"} {
+		if c, err := r.best(system); err == nil {
+			return c, nil
+		}
 	}
 	return r.best("tidewire-nats")
 }
