@@ -25,6 +25,9 @@ func (c *conn) ack(o *protocol.Operation) error {
 	}
 	reply := string(o.Reply)
 	answer := func() {
+		if reply != "" && a.Verb == "-NAK" { // the answer can leave before this round ends, and operators must see the failure by then
+			k.noteUse()
+		}
 		if reply != "" && a.Verb != "+NXT" && !k.whenKept(int64(workBytes+len(reply)), func() { c.send(reply, nil, nil) }) {
 			c.send(reply, protocol.Status("503"), nil)
 		}
