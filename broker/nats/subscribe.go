@@ -61,11 +61,11 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		c.server.tails.add(s)
 		c.unheard = true
 	}
+	c.server.router.tree.Add(s.filter, s) // first: a push consumer of another node sends as soon as it learns of the subscription
 	if !c.inside && c.route == nil {
 		c.server.mesh.announce(s)
 		c.unsettled = true
 	}
-	c.server.router.tree.Add(s.filter, s)
 	c.server.subscribed(s)
 	c.mu.Lock()
 	ended := c.subs[s.sid] != s // another goroutine has ended it meanwhile
