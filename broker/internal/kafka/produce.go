@@ -103,6 +103,8 @@ func (p *producing) readTopic() {
 	p.resp.Topics = append(p.resp.Topics, t)
 }
 
+var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this batch did.")
+
 // readBatch reads a batch of so many bytes, and sends it on its way.
 func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
 	f := p.frame
@@ -117,13 +119,13 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	}
 	if f.renew(); s.err != nil || f.err != nil {
 		f.skip(size)
-		return storing{err: cmp.Or(s.err, f.err)}
+		return storing{err: cmp.Or(s.err, errUnfinished)}
 	}
 	defer p.held.Add(-int64(size))
 	packed := f.fill(byteslice.Get(size))
 	defer byteslice.Put(packed)
 	if f.err != nil {
-		return storing{err: f.err}
+		return storing{err: errUnfinished}
 	}
 	if s.err = p.store(&s, topic, number, packed); s.err != nil {
 		if _, own := errors.AsType[*refusal](s.err); !own {
