@@ -19,18 +19,24 @@ var newCall = regexp.MustCompile(`^- \./proto/\w+/v1\.\w+ServiceClient\.\w+: add
 // TestGoAPI: apidiff finds no change that breaks a program written against a released build.
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
-	released := filepath.Join(t.TempDir(), "released")
-	api, err := io.ReadAll(unzip(t, "eb67400.api.gz"))
-	if err == nil {
-		err = os.WriteFile(released, api, 0o600)
+	apidiff := func(args ...string) string {
+		return harness.Command{Args: append([]string{"go", "run", "golang.org/x/exp/cmd/apidiff", "-m"}, args...), Timeout: 10 * time.Minute}.Run(t)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	apidiff := harness.Command{Args: []string{"go", "run", "golang.org/x/exp/cmd/apidiff", "-m", "-incompatible", released, "github.com/tidewire/tidewire"}, Timeout: 10 * time.Minute}
-	for line := range strings.Lines(apidiff.Run(t)) {
-		if line = strings.TrimSpace(line); !newCall.MatchString(line) {
-			t.Errorf("this breaks programs written against eb67400: %s", line)
+	current := filepath.Join(t.TempDir(), "current")
+	apidiff("-w", current, "github.com/tidewire/tidewire")
+	for _, release := range releases {
+		released := filepath.Join(t.TempDir(), release)
+		api, err := io.ReadAll(unzip(t, release+".api.gz"))
+		if err == nil {
+			err = os.WriteFile(released, api, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(apidiff("-incompatible", released, current)) {
+			if line = strings.TrimSpace(line); !newCall.MatchString(line) {
+				t.Errorf("this breaks programs written against %s: %s", release, line)
+			}
 		}
 	}
 }

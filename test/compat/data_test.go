@@ -38,50 +38,61 @@ func TestFirstFormats(t *testing.T) {
 	}
 }
 
-// TestClusterFormats opens the data and the backups of eb67400, and goes on with everything that was under way.
+// TestClusterFormats opens the data and the backups of each release, and continues everything that was under way.
 func TestClusterFormats(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"one-stopped", "one-killed", "three-stopped", "three-killed", "secure", "backup"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := unpack(t, "eb67400-"+name)
-			var want expected
-			text, err := os.ReadFile(filepath.Join(f.dir, "expected.json"))
-			f.must(err)
-			f.must(json.Unmarshal(text, &want))
+	for _, release := range releases {
+		for _, name := range []string{"one-stopped", "one-killed", "three-stopped", "three-killed", "secure", "backup"} {
+			t.Run(release+"-"+name, func(t *testing.T) {
+				t.Parallel()
+				unpack(t, release+"-"+name).checkCluster(name)
+			})
+		}
+	}
+}
 
-			dirs, flags := []string{"node1"}, []string{"--tiering-store", filepath.Join(f.dir, "store"), "--storage-segment-bytes", "2MiB", "--storage-pool-bytes", "1MiB"}
-			if strings.HasPrefix(name, "three") {
-				dirs = append(dirs, "node2", "node3")
-			}
-			if name == "secure" {
-				flags, f.env = append(flags, "--certs", filepath.Join(f.dir, "certs/node")), append(f.env, "TIDEWIRE_CERTS=certs/admin")
-			}
-			f.start(dirs, flags...)
-			if name == "backup" {
-				f.same("backups", len(decode[[]any](f, "backup", "ls", "backups")), 2)
-				f.run("backup", "verify", "backups")
-				f.run("backup", "restore", "backups", "--access")
-			}
-			f.checkRecords(want)
-			f.checkStore()
-			f.checkRules(want)
-			if name != "backup" {
-				f.checkConsumers(want)
-				f.checkNATS(name == "secure")
-				f.same("an id that was used before", decode[ack](f, "pub", "payments.new", "payment 1", "--id", "payment-1"), ack{1, true})
-				f.same("a new id", decode[ack](f, "pub", "payments.new", "payment 3", "--id", "payment-3"), ack{3, false})
-			}
-			for i, s := range f.cluster.Nodes {
-				s.Stop()
-				f.checkErased(dirs[i])
-			}
-		})
+// checkCluster starts nodes on a fixture of the named kind, and checks all that it holds.
+func (f *fixture) checkCluster(name string) {
+	var want expected
+	text, err := os.ReadFile(filepath.Join(f.dir, "expected.json"))
+	f.must(err)
+	f.must(json.Unmarshal(text, &want))
+
+	dirs, flags := []string{"node1"}, []string{"--tiering-store", filepath.Join(f.dir, "store"), "--storage-segment-bytes", "2MiB", "--storage-pool-bytes", "1MiB"}
+	if strings.HasPrefix(name, "three") {
+		dirs = append(dirs, "node2", "node3")
+	}
+	if name == "secure" {
+		flags, f.env = append(flags, "--certs", filepath.Join(f.dir, "certs/node")), append(f.env, "TIDEWIRE_CERTS=certs/admin")
+	}
+	f.secure, f.edition = name == "secure", want.Edition
+	f.start(dirs, flags...)
+	if name == "backup" {
+		f.same("backups", len(decode[[]any](f, "backup", "ls", "backups")), 2)
+		f.run("backup", "verify", "backups")
+		f.run("backup", "restore", "backups", "--access")
+	}
+	f.checkRecords(want)
+	f.checkStore()
+	f.checkRules(want)
+	if name != "backup" {
+		f.checkConsumers(want)
+		f.checkNATS()
+		f.same("an id that was used before", decode[ack](f, "pub", "payments.new", "payment 1", "--id", "payment-1"), ack{1, true})
+		f.same("a new id", decode[ack](f, "pub", "payments.new", "payment 3", "--id", "payment-3"), ack{3, false})
+	}
+	if f.edition >= 2 {
+		f.checkSecondEdition(name == "backup")
+	}
+	for i, s := range f.cluster.Nodes {
+		s.Stop()
+		f.checkErased(dirs[i])
 	}
 }
 
 // expected is expected.json: the data as the build that wrote them read them.
 type expected struct {
+	Edition      int // 2 if the fixture has the data of checkSecondEdition
 	Records      []record
 	Billing      [][3]any `json:"billing has read"` // stream, partition, offset
 	Rules        []rule
@@ -132,8 +143,11 @@ func (f *fixture) checkRecords(want expected) {
 	for name, n := range map[string]int{"orders": 3, "people": 1, "sessions": 1, "payments": 1, "jobs": 1, "dead": 1, "users": 1, "old": 1, "events": 1} {
 		f.same("partitions of "+name, partitions[name], n)
 	}
-	stores := func(r record) bool { return r.Stream == "users" || r.Stream == "KV_settings" } // these are read by key
-	f.same("records", slices.DeleteFunc(f.read(">", "--no-follow"), stores), want.Records)
+	// KV buckets are read by key, and checkSecondEdition reads the other two streams.
+	others := func(r record) bool {
+		return slices.Contains([]string{"users", "KV_settings", "later", "tasks"}, r.Stream)
+	}
+	f.same("records", slices.DeleteFunc(f.read(">", "--no-follow"), others), want.Records)
 }
 
 func (f *fixture) checkStore() {

@@ -2,9 +2,13 @@ package compat
 
 import (
 	"archive/tar"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/test/harness"
 )
@@ -23,6 +28,8 @@ type fixture struct {
 	cluster harness.Cluster
 	nats    string   // address of the first node for NATS clients
 	env     []string // of the commands
+	secure  bool     // the nodes use TLS
+	edition int      // see expected
 }
 
 func unpack(t *testing.T, name string) *fixture {
@@ -68,11 +75,39 @@ func (f *fixture) start(dirs []string, flags ...string) {
 		if i == 0 {
 			f.nats = nats
 		}
+		own := []string{"--nats-listen", nats}
+		if f.edition >= 2 {
+			own = append(own, "--kafka-enabled", "--node-zone", fmt.Sprint("zone-", i+1))
+		}
 		f.cluster.Nodes = append(f.cluster.Nodes, harness.NewServer(f.t, harness.Config{Dir: filepath.Join(f.dir, dir), Address: addresses[i],
-			Flags: append([]string{"--nats-listen", nats}, flags...), Env: env, Manual: true}))
+			Flags: append(own, flags...), Env: env, Manual: true}))
 	}
 	f.must(f.cluster.TryStart(f.cluster.Nodes...))
 	f.env = append(f.env, "TIDEWIRE_SERVER="+f.cluster.Addresses())
+}
+
+// dial opens a connection that ends with the test.
+func (f *fixture) dial(address string) net.Conn {
+	conn, err := net.Dial("tcp", address)
+	f.must(err)
+	f.t.Cleanup(func() { conn.Close() })
+	f.must(conn.SetDeadline(time.Now().Add(harness.Timeout)))
+	return conn
+}
+
+// secured starts TLS as the administrator, if the nodes use it.
+func (f *fixture) secured(conn net.Conn) net.Conn {
+	if !f.secure {
+		return conn
+	}
+	dir := filepath.Join(f.dir, "certs/admin")
+	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
+	f.must(err)
+	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	f.must(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	return tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: roots, ServerName: "127.0.0.1"})
 }
 
 // run runs a command of tidewire, which must succeed, and returns its output.

@@ -11,4 +11,7 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
+// releases are the builds whose Go names and cluster data are in testdata.
+var releases = []string{"eb67400", "c5d472e"}
+
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

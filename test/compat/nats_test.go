@@ -2,24 +2,16 @@ package compat
 
 import (
 	"bufio"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // checkNATS checks the stream, the consumer and the bucket that a NATS client made.
-func (f *fixture) checkNATS(secure bool) {
-	ask := f.dialNATS(secure)
+func (f *fixture) checkNATS() {
+	ask := f.dialNATS()
 	type answer struct {
 		Config struct {
 			Description string
@@ -53,23 +45,11 @@ func (f *fixture) checkNATS(secure bool) {
 }
 
 // dialNATS connects to the first node. The function that it returns sends a request, and returns the first answer.
-func (f *fixture) dialNATS(secure bool) func(subject, body string) (headers, data string) {
-	conn, err := net.Dial("tcp", f.nats)
+func (f *fixture) dialNATS() func(subject, body string) (headers, data string) {
+	conn := f.dial(f.nats)
+	_, err := bufio.NewReader(conn).ReadString('\n') // INFO
 	f.must(err)
-	f.t.Cleanup(func() { conn.Close() })
-	f.must(conn.SetDeadline(time.Now().Add(harness.Timeout)))
-	_, err = bufio.NewReader(conn).ReadString('\n') // INFO
-	f.must(err)
-	if secure {
-		dir := filepath.Join(f.dir, "certs/admin")
-		cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
-		f.must(err)
-		ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
-		f.must(err)
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(ca)
-		conn = tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: roots, ServerName: "127.0.0.1"})
-	}
+	conn = f.secured(conn)
 	const inbox = "_INBOX.VEeXxbq3fT0pM6zKcR1aLd"
 	_, err = fmt.Fprintf(conn, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\nSUB %s 1\r\n", inbox)
 	f.must(err)

@@ -1,0 +1,142 @@
+package compat
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/test/harness"
+)
+
+// checkSecondEdition checks what the fixtures have from c5d472e on. A backup has no consumers and no cluster settings.
+func (f *fixture) checkSecondEdition(restored bool) {
+	f.checkQuotas()
+	f.checkDelays(restored)
+	f.checkWorkQueue(restored)
+	if f.secure {
+		f.checkRevocations()
+	}
+	if !restored {
+		f.checkAutopilot()
+		f.checkKafkaGroup()
+	}
+}
+
+func (f *fixture) checkQuotas() {
+	limits := make(map[string]int)
+	for _, q := range decode[[]struct {
+		Who    string
+		Limits []struct {
+			Name  string
+			Limit int
+		}
+	}](f, "quota", "ls") {
+		for _, l := range q.Limits {
+			limits[q.Who+" "+l.Name] = l.Limit
+		}
+	}
+	f.same("quotas", limits, map[string]int{"shop publish_bytes": 10 << 20, "shop streams": 20})
+}
+
+func (f *fixture) checkRevocations() {
+	type revocation struct{ Name string }
+	f.same("revocations", decode[[]revocation](f, "cert", "revoked"), []revocation{{"shop"}})
+	read := func(certs string) int { return f.exitCode(nil, "sub", "people.>", "--count", "1", "--certs", certs) }
+	f.same("the exit code with a valid certificate", read("certs/shop"), 0)
+	f.same("the exit code with a revoked certificate", read("certs/revoked"), 1)
+}
+
+func values(records []record) (all []string) {
+	for _, r := range records {
+		all = append(all, r.Value)
+	}
+	return all
+}
+
+func (f *fixture) checkDelays(restored bool) {
+	due := []string{"after a second"}
+	if restored {
+		due = []string{"at once", "after a second"}
+	}
+	f.same("jobs that are due", values(f.read("later.>", "--queue", "reminders", "--count", strconv.Itoa(len(due)))), due)
+	f.same("delayed jobs", decode[struct{ Delayed int }](f, "consumer", "show", "reminders").Delayed, 2)
+}
+
+// checkWorkQueue checks a NATS work queue: 1, 2 and 4 are acked, 3 is redelivered in a century, and 6 is deleted.
+func (f *fixture) checkWorkQueue(restored bool) {
+	f.same("tasks", values(f.read("tasks.>", "--no-follow")), []string{"task 3", "task 5", "task 7", "task 8"})
+	var info struct {
+		Config struct{ Retention string }
+		State  struct {
+			Messages int
+			Last     int `json:"last_seq"`
+		}
+	}
+	ask := f.dialNATS()
+	_, data := ask("$JS.API.STREAM.INFO.tasks", "")
+	f.must(json.Unmarshal([]byte(data), &info))
+	f.same("the NATS work queue", []any{info.Config.Retention, info.State.Messages, info.State.Last}, []any{"workqueue", 4, 8})
+	if restored {
+		return
+	}
+	for _, want := range []string{"task 5", "task 7"} {
+		_, data := ask("$JS.API.CONSUMER.MSG.NEXT.tasks.doer", `{"batch":1,"expires":30000000000}`)
+		f.same("the next message of the NATS worker", data, want)
+	}
+}
+
+func (f *fixture) checkAutopilot() {
+	f.same("the autopilot mode", decode[struct{ Mode string }](f, "autopilot").Mode, "on")
+	if len(f.cluster.Nodes) == 1 {
+		return
+	}
+	var zones []string
+	for _, n := range decode[struct{ Nodes []struct{ Zone string } }](f, "cluster", "status", "--wait", harness.Timeout.String()).Nodes {
+		zones = append(zones, n.Zone)
+	}
+	slices.Sort(zones)
+	f.same("zones", zones, []string{"zone-1", "zone-2", "zone-3"})
+}
+
+// checkKafkaGroup asks the nodes in turn for the committed offsets, until the coordinator answers.
+func (f *fixture) checkKafkaGroup() {
+	var offsets []string
+	ctx, tick := harness.Context(f.t), time.Tick(20*time.Millisecond)
+	addresses := strings.Split(f.cluster.Addresses(), ",")
+	for i := 0; len(offsets) < 3 && ctx.Err() == nil; i++ {
+		<-tick
+		offsets = f.kafkaOffsets(addresses[i%len(addresses)])
+	}
+	f.same("the offsets of the Kafka group", offsets, []string{"0: 10, note 0", "1: 11, note 1", "2: 12, note 2"})
+}
+
+// kafkaOffsets returns the committed offsets that a node reports without an error.
+func (f *fixture) kafkaOffsets(address string) (offsets []string) {
+	conn := f.secured(f.dial(address))
+	defer conn.Close()
+	req := &kmsg.OffsetFetchRequest{Version: 1, Group: "shipping",
+		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0, 1, 2}}}}
+	_, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1))
+	f.must(err)
+	var header struct{ Length, Correlation int32 }
+	f.must(binary.Read(conn, binary.BigEndian, &header))
+	body, err := io.ReadAll(io.LimitReader(conn, int64(header.Length-4)))
+	f.must(err)
+	resp := kmsg.OffsetFetchResponse{Version: req.Version}
+	f.must(resp.ReadFrom(body))
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode == 0 && p.Metadata != nil {
+				offsets = append(offsets, fmt.Sprintf("%d: %d, %s", p.Partition, p.Offset, *p.Metadata))
+			}
+		}
+	}
+	return offsets
+}
