@@ -95,7 +95,9 @@ func (p *producing) readTopic() {
 		number, size := f.int32(), max(f.length(), 0)
 		s := p.readBatch(t.Topic, number, size)
 		f.tags()
-		t.Partitions = append(t.Partitions, kmsg.ProduceResponseTopicPartition{Partition: number, BaseOffset: -1, LogAppendTime: noTime, LogStartOffset: -1})
+		told := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
+		told.Partition, told.BaseOffset, told.LogAppendTime, told.LogStartOffset = number, -1, noTime, -1
+		t.Partitions = append(t.Partitions, told)
 		p.stored = append(p.stored, s)
 		f.err = cmp.Or(f.err, p.take(itemCost))
 	}
