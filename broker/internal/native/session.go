@@ -339,6 +339,10 @@ func (s *session) fatal(err error) {
 	if s.state >= stateClosing {
 		return
 	}
+	if s.state == stateSniff && s.conn.InboundBuffered() == 0 && s.server.port.MayBeKafka(nil) {
+		s.closeAfterOutput()
+		return
+	}
 	we := *s.server.WireError(err)
 	we.Bits |= wire.ErrorEndsConnection
 	s.loop.count.Refused.Add(we.Code, 1)

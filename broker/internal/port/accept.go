@@ -154,15 +154,30 @@ func (a *acceptor) refuse(c *net.TCPConn, value uint64, why string) {
 	a.port.Counts().Accepted.Add(1)
 	a.port.Counts().Refused.Add(wire.CodeOverloaded, 1)
 	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
-	_ = c.SetWriteDeadline(time.Now().Add(time.Second))
-	_, _ = c.Write(we.AppendTo(nil, 0))
+	tell := func(first []byte) bool {
+		if a.port.MayBeKafka(first) {
+			return false
+		}
+		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		return true
+	}
+	told := tell(nil)
 	i := a.nextRefused % min(maxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
 	a.nextRefused = i + 1
 	if oldest := a.refused[i]; oldest != nil {
 		_ = oldest.Close() // most are closed already
 	}
 	a.refused[i] = c
-	a.lingering.Go(func() { sys.Linger(c) })
+	a.lingering.Go(func() {
+		if !told { // the first byte shows whether the client speaks Kafka
+			var first [1]byte
+			_ = c.SetReadDeadline(time.Now().Add(time.Second))
+			n, _ := c.Read(first[:])
+			tell(first[:n])
+		}
+		sys.Linger(c)
+	})
 }
 
 // closeRefused closes all refused connections and waits for their goroutines.

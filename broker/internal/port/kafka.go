@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/sniff"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
@@ -48,4 +49,10 @@ func (pt *Port) ServesKafka(client netip.AddrPort) bool {
 		pt.Log.Info("a client seems to speak Kafka's protocol, which this node serves only with the setting kafka.enabled", zap.Stringer("client", client))
 	}
 	return serves
+}
+
+// MayBeKafka reports whether a connection that has sent only these bytes may be that of a Kafka client. It must get no
+// native frame: the client would read the first bytes as a length of hundreds of MiB, and allocate that much.
+func (pt *Port) MayBeKafka(first []byte) bool {
+	return pt.Config().KafkaEnabled && (len(first) == 0 || sniff.Of(first) == sniff.Kafka)
 }

@@ -121,6 +121,10 @@ func (h *Handshakes) serve(c *net.TCPConn, known func()) {
 	case errors.Is(err, os.ErrDeadlineExceeded) && s != nil:
 		pt.Closures[base.ClosedHandshake].Add(1)
 		_ = c.SetDeadline(time.Now().Add(time.Second))
+		if pt.MayBeKafka(first) {
+			_ = s.Close()
+			return
+		}
 		s.refuse(&wire.Error{Code: wire.CodeIdle, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("no HELLO within %s", pt.Config().HandshakeTimeout)})
 	case err != nil:
 		_ = c.Close()
