@@ -68,5 +68,5 @@ func alter(find *finder, kind kmsg.ConfigResourceType, topic string, check bool,
 		return refused(kerr.InvalidConfig, "Topic %s is only compacted, so a limit would not apply. Set %s=compact,delete in the same request.", topic, cleanupPolicy)
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
-	return find.update(st, cluster.StreamUpdate{Retention: new(s.retention())}, check, cluster.WithETag(st.ETag()))
+	return find.update(st, cluster.StreamUpdate{Retention: new(s.retention()), Notes: s.notes(st.Notes)}, check, cluster.WithETag(st.ETag()))
 }

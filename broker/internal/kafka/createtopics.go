@@ -54,7 +54,7 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*clust
 	spec := specOf(t.Topic)
 	spec.Partitions, spec.Replicas, spec.Retention = uint32(max(t.NumPartitions, 0)), uint8(max(t.ReplicationFactor, 0)), s.retention()
 	if s.compacts {
-		spec.KeepLatest = 1
+		spec.KeepLatest, spec.Notes = 1, s.notes(nil)
 	}
 	return c.create(spec, check)
 }

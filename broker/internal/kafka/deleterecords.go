@@ -1,9 +1,12 @@
 package kafka
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -36,7 +39,12 @@ func (c *conn) purge(p *replica.Partition, below int64) error {
 	if err := p.CheckLeads(); err != nil {
 		return err
 	}
-	e := admin.Erase{Stream: p.Stream().ID, Partition: &p.Number}
+	st := c.door.engine.LatestOf(p)
+	if settingsIn(st).keeps {
+		return cmp.Or(c.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...), refused(kerr.PolicyViolation,
+			"Topic %s is only compacted, so DeleteRecords would remove live keys. Set %s=compact,delete first.", st.Name, cleanupPolicy))
+	}
+	e := admin.Erase{Stream: st.ID, Partition: &p.Number}
 	switch {
 	case below < latest:
 		return refused(kerr.OffsetOutOfRange, "No record has the offset %d.", below)

@@ -107,6 +107,29 @@ func TestSettingsOfTopics(t *testing.T) {
 	has("keys", "compact,delete 90000 -1")
 	alter("keys", nil, "cleanup.policy=compact")
 	has("keys", "compact -1 -1")
+	alter("keys", nil, "cleanup.policy=compact,delete")
+	has("keys", "compact,delete -1 -1")
+	alter("keys", nil, "cleanup.policy=compact")
+	has("keys", "compact -1 -1")
+}
+
+func TestDeleteRecordsNeedsTheDeletePolicy(t *testing.T) {
+	t.Parallel()
+	c := dialRaw(t, loneNode(t))
+	c.create("compacted", 1, "cleanup.policy=compact")
+	c.create("both", 1, "cleanup.policy=compact,delete")
+	c.create("limited", 1, "cleanup.policy=compact,delete", "retention.bytes=5000000")
+	for topic, want := range map[string]*kerr.Error{"compacted": kerr.PolicyViolation, "both": nil, "limited": nil} {
+		c.stores(topic, batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)
+		for _, below := range []int64{1, -1} {
+			told := askRaw[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+				{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: below}}}}}).Topics[0].Partitions[0]
+			if wantCode(t, told.ErrorCode, nil, want, ""); want == nil && told.LowWatermark != 1 {
+				t.Errorf("%s starts at %d, want 1", topic, told.LowWatermark)
+			}
+		}
+	}
+	c.holds("compacted", 0, "live")
 }
 
 func TestDevCreatesTopicsAndHasAnotherAddress(t *testing.T) {
