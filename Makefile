@@ -99,8 +99,8 @@ kafka: build ## run Go programs written for Kafka against clusters, also under k
 	cd test/kafka && $(GO) vet -tags franz ./...
 	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOtherClients$$' ./...
 
-kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, kcat and confluent-kafka; needs npm, kcat and python3-confluent-kafka
-	cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOtherClients$$' .
+kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, kcat and confluent-kafka; needs npm, kcat, python3-confluent-kafka and micromamba
+	PATH=$$(deploy/tools/path kafka-python3) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOtherClients$$' .
 
 kafka-franz: build ## run franz-go's own tests against a cluster [RUN=regexp]
 	cd test/kafka && FRANZ_RUN='$(RUN)' $(GO) test -count 1 -vet=off -timeout 20m -tags franz -run '^TestFranzSuite$$' -v .

@@ -19,6 +19,9 @@ var (
 	kafkaJS   = program("KafkaJS", []string{"none", "gzip"}, "node", "js/client.mjs")
 	confluent = program("confluent-kafka", allCodecs, "/usr/bin/python3", "python/client.py")
 	kcat      = program("kcat", allCodecs, "kcat")
+
+	// Debian's librdkafka is too old for the newest request versions. deploy/tools/path installs the current one.
+	librdkafka = program("current-librdkafka", allCodecs, "kafka-python3", "python/client.py")
 )
 
 // program returns a client that runs a command, which takes these arguments as kcat does:

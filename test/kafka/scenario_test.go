@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,7 +15,7 @@ import (
 
 func TestGoClients(t *testing.T) { testClients(t, franzGo, saramaGo, kafkaGo) }
 
-func TestOtherClients(t *testing.T) { testClients(t, kafkaJS, kcat, confluent) }
+func TestOtherClients(t *testing.T) { testClients(t, kafkaJS, kcat, confluent, librdkafka) }
 
 func testClients(t *testing.T, clients ...client) {
 	t.Parallel()
@@ -53,7 +54,7 @@ func testPlain(t *testing.T, c *cluster, p *proxy, clients []client) {
 	})
 	all.step(t, "resume", func(t *testing.T, s *scenario) {
 		s.leave(t)
-		s.send(t, "none")
+		s.sendFile(t, "../../docs/protocol.md")
 		s.join()
 		s.catchUp(t)
 	})
@@ -164,6 +165,19 @@ func (s *scenario) send(t *testing.T, codec string) {
 	if err := s.produce(harness.Context(t), s.access, s.topic, codec, records); err != nil {
 		t.Fatalf("produce with %s: %v", codec, err)
 	}
+}
+
+// sendFile produces a record for each line of a file. It escapes the lines, because no value may have a space.
+func (s *scenario) sendFile(t *testing.T, path string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	var records []record
+	for line := range strings.Lines(string(text)) {
+		key, value := fmt.Sprint("key-", len(records)%16), url.QueryEscape(line)
+		records, s.sent[key] = append(records, record{key: key, value: value}), append(s.sent[key], value)
+	}
+	must(t, s.produce(harness.Context(t), s.access, s.topic, "none", records))
 }
 
 const erasedKey = "erased"
