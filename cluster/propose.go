@@ -168,8 +168,8 @@ func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan re
 	case errors.Is(forwarded, raft.ErrRefused), errors.Is(forwarded, raft.ErrClosed), errors.Is(forwarded, raft.ErrFailed):
 		return result{}, forwarded
 	}
-	// The command may still have been written. Then this node has applied it when Confirm returns.
-	if err := c.group.Confirm(ctx); err == nil {
+	// The command may still have been written. Then this node has applied it when ConfirmProposals returns.
+	if err := c.group.ConfirmProposals(ctx); err == nil {
 		select {
 		case r := <-answer:
 			if !errors.Is(r.err, raft.ErrUnknownOutcome) {

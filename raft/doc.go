@@ -77,6 +77,7 @@
 //	group_push.go        the leader tells followers which entries are committed
 //	group_rest.go        an idle group sends no heartbeats, and relies on the connections between its nodes
 //	group_confirm.go     a replica waits until it has everything that was acknowledged
+//	group_readindex.go   the leader proves that it still leads, without a write
 //	group_vote.go        a voter waits for the winner of an election
 //	group_forward.go     a replica sends a request to the leader
 //	group_members.go     adds and removes servers, and transfers leadership

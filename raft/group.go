@@ -54,11 +54,11 @@ type Group struct {
 	run     *run       // nil while raft is stopped
 	stopped bool
 	leads   bool
+	ledFrom position      // the barrier with which this leadership began
 	changed time.Time     // when leads changed
 	leading chan struct{} // closed while this node leads
 
 	votes       votes
-	confirms    confirms
 	reconcileMu sync.Mutex // held during a change of members, so that there is one at a time
 
 	ctx        context.Context // ends with the group; context.Cause returns the reason
@@ -382,8 +382,8 @@ func (g *Group) commitIndex() storage.Index {
 	return storage.Index(applied)
 }
 
-// writeAge returns how long the current write or sync has been running.
-func (g *Group) writeAge() time.Duration { return g.cfg.Log.WriteAge() }
+// stalled reports whether the current write or sync has taken so long that this node must not send heartbeats.
+func (g *Group) stalled() bool { return g.cfg.Log.WriteAge() > g.cfg.DiskStall }
 
 // snapshotSoon takes a snapshot in the background. Requests during a snapshot lead
 // to one more snapshot. raft's main goroutine calls it when a segment is full.

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,25 +12,33 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Confirm returns when this replica has applied everything that was acknowledged before the call. It works on any replica. The leader
-// proves with a barrier that it still leads, and returns up to which index the log must be applied. Concurrent calls share one barrier. The
-// only voter of a group needs none. While no leader can be reached, Confirm waits until ctx ends or the replica is cut off.
+// Confirm returns when this replica has applied everything that was acknowledged before the call. It works on any replica, and writes
+// nothing (group_readindex.go). While no leader can be reached, Confirm waits until ctx ends or the replica is cut off.
 //
 // Errors: that of ctx, together with the reason why the leader could not answer; ErrNotLeader; ErrClosed; ErrFailed.
-func (g *Group) Confirm(ctx context.Context) error { return g.confirm(ctx, g.CutOff) }
+func (g *Group) Confirm(ctx context.Context) error {
+	return g.confirm(ctx, &readIndexRequest{}, g.CutOff, g.RefusesRecords)
+}
 
-// confirm is Confirm. It stops waiting for a leader when giveUp returns true.
-func (g *Group) confirm(ctx context.Context, giveUp func() bool) error {
-	var applied storage.Index
+// ConfirmProposals is Confirm, but also waits for the entries that the leader has not committed yet. It appends an entry.
+func (g *Group) ConfirmProposals(ctx context.Context) error {
+	return g.confirm(ctx, &ConfirmRequest{}, g.CutOff, g.RefusesRecords)
+}
+
+func never() bool { return false }
+
+// confirm sends the leader a request for an index, and waits until this replica has applied that much. It stops waiting
+// for a leader when noLeader returns true, and for entries when noEntries does.
+func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries func() bool) error {
+	g.expectReaders()
+	var answer ConfirmResponse
 	again := func(error) bool { return ctx.Err() == nil && g.ctx.Err() == nil }
-	err := g.atLeader(ctx, again, giveUp, func(leader ServerID) (err error) {
+	err := g.atLeader(ctx, again, noLeader, func(leader ServerID) (err error) {
 		if leader == g.cfg.Server {
-			applied, err = g.confirmHere(ctx)
-			return err
+			answer.Applied, err = g.confirmHere(ctx, request)
+		} else if err = g.call(ctx, leader, request, &answer, nil); errors.Is(err, ErrRefused) { // an older version leads
+			err = g.call(ctx, leader, &ConfirmRequest{}, &answer, nil)
 		}
-		var answer ConfirmResponse
-		err = g.call(ctx, leader, &ConfirmRequest{}, &answer, nil)
-		applied = answer.Applied
 		return err
 	})
 	if err != nil {
@@ -38,75 +47,16 @@ func (g *Group) confirm(ctx context.Context, giveUp func() bool) error {
 		}
 		return err
 	}
-	return g.waitApplied(ctx, applied)
+	return g.waitApplied(ctx, answer.Applied, noEntries)
 }
 
-// confirmHere handles Confirm on the leader. Everything that was acknowledged before the call is in the log up to the returned index.
-func (g *Group) confirmHere(ctx context.Context) (storage.Index, error) {
-	r := g.current()
-	if r == nil {
-		return 0, ErrClosed
+// confirmHere answers a *readIndexRequest or a *ConfirmRequest on the leader.
+func (g *Group) confirmHere(ctx context.Context, request any) (storage.Index, error) {
+	if _, reads := request.(*readIndexRequest); reads {
+		return g.readIndex(ctx)
 	}
-	if g.IsLeader() && onlyVoter(r.raft.GetConfiguration().Configuration(), g.cfg.Server) {
-		return g.Applied(), nil // everything acknowledged is applied
-	}
-	b, err := g.confirms.next(g)
-	if err != nil {
-		return 0, err
-	}
-	select {
-	case <-b.done:
-		return b.applied, b.err
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
-}
-
-// confirms shares barriers between concurrent calls of Confirm. A barrier that is already running may have begun before the last
-// acknowledgement, so a new call waits for the next barrier.
-type confirms struct {
-	mu      sync.Mutex
-	waiting *sharedBarrier // a barrier that has not begun; nil if no call waits for one
-	running bool
-}
-
-type sharedBarrier struct {
-	done    chan struct{}
-	applied storage.Index
-	err     error
-}
-
-// next returns a barrier that has not begun yet.
-func (c *confirms) next(g *Group) (*sharedBarrier, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.waiting == nil {
-		c.waiting = &sharedBarrier{done: make(chan struct{})}
-	}
-	b := c.waiting
-	if !c.running {
-		if !g.goBackground(func() { c.run(g) }) {
-			return nil, ErrClosed
-		}
-		c.running = true
-	}
-	return b, nil
-}
-
-// run runs barriers as long as calls wait for one.
-func (c *confirms) run(g *Group) {
-	for {
-		c.mu.Lock()
-		b := c.waiting
-		c.waiting, c.running = nil, b != nil
-		c.mu.Unlock()
-		if b == nil {
-			return
-		}
-		b.err = g.Barrier(g.ctx)
-		b.applied = g.Applied()
-		close(b.done)
-	}
+	err := g.Barrier(ctx)
+	return g.Applied(), err
 }
 
 // progress holds the index of the last applied entry, and the calls that wait for a higher one.
@@ -145,8 +95,8 @@ func (p *progress) removeLocked(w *appliedWaiter) {
 	}
 }
 
-// waitApplied waits until this replica has applied the log up to index.
-func (g *Group) waitApplied(ctx context.Context, index storage.Index) error {
+// waitApplied waits until this replica has applied the log up to index. If giveUp returns true first, the error is ErrNotLeader.
+func (g *Group) waitApplied(ctx context.Context, index storage.Index, giveUp func() bool) error {
 	p := &g.fsm.applied
 	if p.Load() >= uint64(index) {
 		return nil
@@ -172,6 +122,9 @@ func (g *Group) waitApplied(ctx context.Context, index storage.Index) error {
 		case <-w.done:
 			return nil
 		case <-time.After(again):
+			if giveUp() {
+				return g.notLeader()
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-g.ctx.Done():
@@ -184,7 +137,7 @@ func (g *Group) waitApplied(ctx context.Context, index storage.Index) error {
 // nothingToApply reports whether everything up to index is committed, and all entries that are not applied are raft's own, which are never
 // applied. After a restart the leader may count such entries as applied while a follower does not.
 func (g *Group) nothingToApply(index storage.Index) bool {
-	applied := g.Applied() // read first, because it only grows
+	applied := max(g.Applied(), g.cfg.Log.Bounds().First-1) // read first, because it only grows
 	if g.commitIndex() < index {
 		return false
 	}

@@ -29,7 +29,7 @@ import (
 // if it still had the entries, and does not start elections. The same applies if Open cut off a torn tail: that may have been the last
 // write, which was acknowledged and damaged later. In that case the replica does not know how far its log reached.
 //
-// When Confirm succeeds, the replica has lost nothing, or has everything again. But after a power cut of all
+// When ConfirmProposals succeeds, the replica has lost nothing, or has everything again. But after a power cut of all
 // nodes, several replicas may be in this state, and then no leader can be elected. In that case, the replica
 // whose log reaches at least as far as the logs of all other voters may lead, because no other voter has
 // more. To compare them, each voter must report where its log ends, which it does when it asks for votes.
@@ -121,7 +121,8 @@ func (g *Group) clearMissing(r *run) {
 		return
 	}
 	g.goBackground(func() {
-		if g.confirm(g.ctx, func() bool { return false }) != nil { // however long the replica is cut off
+		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has forgotten.
+		if g.confirm(g.ctx, &ConfirmRequest{}, never, never) != nil {
 			return
 		}
 		g.restartMu.Lock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -20,8 +21,11 @@ type followers struct {
 	ctx       context.Context // ends with the leadership; the calls of that term use it
 	end       context.CancelFunc
 	byServer  map[hraft.ServerID]*follower
-	calls     sync.WaitGroup // pushes and early appends
+	calls     sync.WaitGroup // pushes, probes and early appends
 	pause     pushPause
+
+	reads      atomic.Uint64 // numbers the reads that need a majority (group_readindex.go)
+	probeEnded chan struct{} // see nextProbeEnd; nil if nobody has asked for it
 }
 
 // follower describes one follower. followers.mu guards it.
@@ -35,8 +39,10 @@ type follower struct {
 	appending            bool         // an ordinary append is in progress
 	sending, sendingTerm uint64       // the last entry that it covers, and the term of that entry
 	pushing              bool         // a push waits for its answer
+	probing              bool         // a probe waits for its answer
+	confirmed            uint64       // the last read that an answered probe covers
 	early                *earlyAppend // sent, and raft has not asked for its entries yet
-	heartbeats           int          // how many it has answered since its last entry
+	heartbeats           int          // how many it has answered since its last entry or probe
 	rest                 *leaderRest  // nil if it does not rest
 	contact              time.Time    // when it last answered
 	written              int64        // logStore.written at the last append; only slowDown uses it, without the lock

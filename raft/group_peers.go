@@ -29,6 +29,7 @@ type Peers interface {
 	//	*InstallRecordsRequest         *hraft.InstallSnapshotResponse, with the snapshot in body
 	//	*RecordsRequest                *RecordsResponse
 	//	*EntriesRequest                *EntriesResponse
+	//	*readIndexRequest              *ConfirmResponse; Peers that do not know it return ErrRefused
 	//	*outlineRequest                *outlineResponse; Peers that do not know it return ErrRefused
 	//
 	// The payload of the entries in a request must never be changed, not even
@@ -80,7 +81,7 @@ func (g *Group) call(ctx context.Context, to ServerID, request, response any, bo
 	return g.cfg.Peers.Call(g.cfg.ID, to, request, response, body)
 }
 
-// ConfirmRequest asks the leader up to which index a replica must apply the log to have everything that was acknowledged earlier.
+// ConfirmRequest asks the leader to commit a barrier, and up to which index a replica must apply the log to have everything before it.
 type ConfirmRequest struct{}
 
 // ConfirmResponse answers a ConfirmRequest.

@@ -145,9 +145,11 @@ func (g *Group) hasReaders() bool {
 	if g.cfg.ReadersWait == nil {
 		return true
 	}
-	now := int64(time.Since(g.began))
 	if g.cfg.ReadersWait() {
-		g.readersUntil.Store(now + int64(readersFor))
+		g.expectReaders()
 	}
-	return now < g.readersUntil.Load()
+	return int64(time.Since(g.began)) < g.readersUntil.Load()
 }
+
+// expectReaders notes that a reader waits on this replica.
+func (g *Group) expectReaders() { g.readersUntil.Store(int64(time.Since(g.began) + readersFor)) }

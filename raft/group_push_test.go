@@ -52,7 +52,7 @@ func TestOnlyFollowersWithReadersGetEachCommit(t *testing.T) {
 	})
 }
 
-// Confirm on a follower without readers does not wait for the end of a pause, even if a record is committed together with its barrier.
+// ConfirmProposals on a follower without readers does not wait for the end of a pause, even if a record is committed together with its barrier.
 func TestConfirmDoesNotWaitForAPush(t *testing.T) {
 	noReaders := func(_ ServerID, c *PartitionConfig) { c.ReadersWait = func() bool { return false } }
 	watchTrio(t, noReaders, func(t *testing.T, w *watchedTrio) {
@@ -61,7 +61,7 @@ func TestConfirmDoesNotWaitForAPush(t *testing.T) {
 			_, release := leader.node.fs.holdSync()
 			must(t, leader.Publish(&Pending{Producer: 7, Sequence: i, Count: 1}, batch(7, i, 100)))
 			confirmed := make(chan error)
-			go func() { confirmed <- follower.Group().Confirm(t.Context()) }()
+			go func() { confirmed <- follower.Group().ConfirmProposals(t.Context()) }()
 			synctest.Wait()
 			release()
 			must(t, <-confirmed)

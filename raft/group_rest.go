@@ -20,7 +20,7 @@ import (
 //	the connection ends                               each end notices that within lostAfter
 //
 // So no message that ends a rest can be lost without ending it. A rest changes only when elections begin, which Raft's safety does not
-// depend on. But raft's VerifyLeader counts the transport's own answers, so its result proves nothing; Confirm uses a barrier.
+// depend on. But raft's VerifyLeader counts the transport's own answers, so its result proves nothing; Confirm sends its own probes.
 
 const (
 	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to rest.

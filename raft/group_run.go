@@ -195,7 +195,7 @@ func (g *Group) followLeadership(r *run) {
 			return
 		}
 		led = false
-		g.setLeading(false)
+		g.setLeading(false, position{})
 		g.cfg.Leadership(false, term)
 	}
 	defer lose()
@@ -221,7 +221,7 @@ func (g *Group) followLeadership(r *run) {
 			case g.termAt(res.index) == term:
 				led = true
 				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
-				g.setLeading(true)
+				g.setLeading(true, position{term, storage.Index(res.index)})
 			}
 		case <-retry:
 			retry = nil
@@ -241,10 +241,10 @@ func (g *Group) termAt(index uint64) storage.Term {
 	return h.Term
 }
 
-func (g *Group) setLeading(leads bool) {
+func (g *Group) setLeading(leads bool, from position) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.leads, g.changed = leads, time.Now()
+	g.leads, g.ledFrom, g.changed = leads, from, time.Now()
 	if leads {
 		close(g.leading)
 	} else {

@@ -3,7 +3,6 @@ package raft
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -31,8 +30,8 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		return a, err
 	case *EntriesRequest:
 		return g.entriesHere(r)
-	case *ConfirmRequest:
-		applied, err := g.confirmHere(ctx)
+	case *ConfirmRequest, *readIndexRequest:
+		applied, err := g.confirmHere(ctx, r)
 		return &ConfirmResponse{Applied: applied}, err
 	case *ForwardRequest:
 		return &ForwardResponse{}, g.forwardHere(ctx, r.Data)
@@ -93,14 +92,10 @@ func (g *Group) Deliver(request any) (any, error) {
 		return nil, failed // the answer may depend on a term or vote that is not durable
 	}
 	if r, ok := response.(*hraft.AppendEntriesResponse); ok && r.Success {
-		// raft reads this flag only after a failure. After a success it tells the leader that no reader waits. Confirm waits for a barrier.
-		r.NoRetryBackoff = !g.hasReaders() && !hasBarrier(request.(*hraft.AppendEntriesRequest))
+		// raft reads this flag only after a failure. After a success it tells the leader that no reader waits.
+		r.NoRetryBackoff = !g.hasReaders()
 	}
 	return response, err
-}
-
-func hasBarrier(r *hraft.AppendEntriesRequest) bool {
-	return slices.ContainsFunc(r.Entries, func(l *hraft.Log) bool { return l.Type == hraft.LogBarrier })
 }
 
 // RefusesRecords reports whether this replica falls behind its leader because its disk has no room.

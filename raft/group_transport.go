@@ -3,8 +3,10 @@ package raft
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -148,7 +150,7 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 	if f == nil {
 		return t.group.notLeader()
 	}
-	if len(req.Entries) == 0 && t.group.writeAge() > t.group.cfg.DiskStall {
+	if len(req.Entries) == 0 && t.group.stalled() {
 		t.endRest(f)
 		return &PeerError{Group: t.group.cfg.ID, Server: ServerID(id), reason: ErrDiskStalled}
 	}
@@ -169,10 +171,35 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 	if err := t.slowDown(ctx, f, req); err != nil {
 		return err
 	}
-	err := t.sendEntries(ctx, f, req, resp)
-	t.followers.answered(f, req, resp, err)
-	t.push()
-	return err
+	for {
+		err := t.sendEntries(ctx, f, req, resp)
+		t.followers.answered(f, req, resp, err)
+		t.push()
+		if err == nil || len(req.Entries) == 0 || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
+			return err
+		}
+	}
+}
+
+// resendAfter is how long the leader waits before it sends entries again that did not reach a follower.
+const resendAfter = 100 * time.Millisecond
+
+// awaitsReturn reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
+// would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
+func (t *transport) awaitsReturn(f *follower, err error) bool {
+	_, reconnects := t.group.cfg.Peers.(directPeers)
+	return reconnects && (errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)) &&
+		slices.ContainsFunc(t.group.Members(), func(m Member) bool { return m.Server == ServerID(f.id) })
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // maxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far behind, each group

@@ -40,6 +40,7 @@ import (
 //	      SHA-256, 32 bytes | Count u32 | Count times Cut u32 |
 //	      as append, without Cut bytes after each entry's header
 //	13    rest (group_rest.go): Term u64 | LastIndex u64            nothing, when the rest ends
+//	14    read index (group_readindex.go): nothing                  as confirm
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -64,6 +65,7 @@ const (
 	kindEntries        uint8 = 11
 	kindOutline        uint8 = 12
 	kindRest           uint8 = 13
+	kindReadIndex      uint8 = 14
 	kindError          uint8 = 255
 )
 
@@ -160,6 +162,8 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 		m.kind, m.head = kindRest, appendUint64s(nil, r.term, r.last)
 	case *ConfirmRequest:
 		m.kind = kindConfirm
+	case *readIndexRequest:
+		m.kind = kindReadIndex
 	case *ForwardRequest:
 		m.kind = kindForward
 		m.add(r.Data)
@@ -293,6 +297,8 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &restRequest{RPCHeader: sender, term: d.u64(), last: d.u64()}
 	case kindConfirm:
 		request = &ConfirmRequest{}
+	case kindReadIndex:
+		request = &readIndexRequest{}
 	case kindForward:
 		request = &ForwardRequest{Data: d.take(uint64(len(b)))}
 	default:

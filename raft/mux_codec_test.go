@@ -68,6 +68,7 @@ var requests = []any{
 	&EntriesRequest{From: 3, To: 9},
 	&restRequest{RPCHeader: header("1.1"), term: 7, last: 5},
 	&ConfirmRequest{},
+	&readIndexRequest{},
 	&ForwardRequest{Data: []byte("command")},
 }
 
