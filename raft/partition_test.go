@@ -516,7 +516,7 @@ func TestEverySegmentBringsASnapshotWhileTheFirstGoes(t *testing.T) {
 	for i := range uint64(1200) { // about 85 entries fill a segment
 		must(t, p.publish(&Pending{Producer: 1, Sequence: i, Count: 1}, batch(1, i, 1500)).Err)
 		p.group.background.Wait()
-		_, err := p.Retain(Retention{Bytes: keep * 128 << 10})
+		_, err := p.Retain(Retention{Bytes: keep * 127 << 10}) // the records do not fill a segment to its last byte
 		must(t, err)
 		p.background.Wait()
 		b := n.log.Bounds()

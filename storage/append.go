@@ -312,13 +312,15 @@ func (l *Log) segmentBytes() int64 {
 // seal makes s read-only in memory too, after the manifest has sealed it at the end of the log, and writes its index.
 func (l *Log) seal(s *segment) {
 	items := l.index.sparse() // only writers change the index, so reading it needs no lock yet
+	counted := tally{l.tail.position, l.index.bookkeeping}
 	l.mu.Lock()
 	s.meta.sealed, s.meta.end, s.meta.maxTime = true, l.tail, l.index.maxTime
+	s.tally = counted
 	l.index = newDense(l.tail.index + 1)
 	l.countSealedLocked()
 	l.seals++
 	l.mu.Unlock()
-	s.writeIndex(encodeIndex(s.id.id, s.seed, items))
+	s.writeIndex(withTally(encodeIndex(s.id.id, s.seed, items), counted))
 	s.release() // the writer's own reference
 }
 

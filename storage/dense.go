@@ -33,6 +33,8 @@ type dense struct {
 	n       int
 	chunks  [][]item
 	maxTime int64 // greatest time of an entry with records
+
+	bookkeeping int64 // bytes in frames without records
 }
 
 func newDense(first Index) dense { return dense{first: first, maxTime: math.MinInt64} }
@@ -50,6 +52,14 @@ func (d *dense) add(it item) {
 	last := &d.chunks[len(d.chunks)-1]
 	*last = append(*last, it)
 	d.n++
+	d.count(&it)
+}
+
+// count adds an item to maxTime and bookkeeping.
+func (d *dense) count(it *item) {
+	if it.records == 0 && !it.damaged {
+		d.bookkeeping += frameSize(int(it.length))
+	}
 	if it.records > 0 && it.time > d.maxTime {
 		d.maxTime = it.time
 	}
@@ -62,11 +72,9 @@ func (d *dense) cut(n int) {
 	if n%denseChunk != 0 {
 		d.chunks[len(d.chunks)-1] = d.chunks[len(d.chunks)-1][:n%denseChunk]
 	}
-	d.maxTime = math.MinInt64
+	d.maxTime, d.bookkeeping = math.MinInt64, 0
 	for i := range n {
-		if it := d.at(i); it.records > 0 && it.time > d.maxTime {
-			d.maxTime = it.time
-		}
+		d.count(d.at(i))
 	}
 }
 

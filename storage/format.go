@@ -81,13 +81,16 @@
 //
 // # Index file
 //
-//	0          16   24      32         48     80     112
-//	+----------+----+-------+----------+------+------+-- ... --+
-//	| Envelope | ID | Count | Reserved | Item | Item |         |
-//	+----------+----+-------+----------+------+------+-- ... --+
+//	0          16   24      32    40            48     80     112
+//	+----------+----+-------+-----+-------------+------+------+-- ... --+
+//	| Envelope | ID | Count | End | Bookkeeping | Item | Item |         |
+//	+----------+----+-------+-----+-------------+------+------+-- ... --+
 //
-//	ID     u64  of the segment
-//	Count  u64  items
+//	ID           u64  of the segment
+//	Count        u64  items
+//	End          u64  a position in the segment; 0 in version 1
+//	Bookkeeping  u64  bytes before End in frames without records; 0 in version 1. A build that reads only version 1
+//	                  rebuilds a file of version 2
 //
 //	0       8        16         24         28    32
 //	+-------+--------+----------+----------+-----+
@@ -191,8 +194,11 @@ func openEnvelope(b []byte, magic, path string) error {
 
 // newestVersion returns the highest version of a kind of file that this program reads.
 func newestVersion(magic string) uint32 {
-	if magic == magicSegment || magic == magicManifest {
+	switch magic {
+	case magicSegment, magicManifest:
 		return settledVersion
+	case magicIndex:
+		return tallyVersion
 	}
 	return formatVersion
 }

@@ -89,6 +89,17 @@ func TestGoldenFrame(t *testing.T) {
 	}
 }
 
+func TestGoldenIndexWithTally(t *testing.T) {
+	want := unhex(t, `
+	5457 494e 4445 5800  0200 0000  0dc6 987f   # Envelope
+	0500 0000 0000 0000  0000 0000 0000 0000   # ID, Count
+	6810 0000 0000 0000  8000 0000 0000 0000   # End, Bookkeeping`)
+	same(t, withTally(encodeIndex(5, goldenSeed, nil), tally{4200, 128}), want)
+	if index, err := openIndex(want, 5, goldenSeed); err != nil || index.tally != (tally{4200, 128}) {
+		t.Errorf("%+v, %v", index, err)
+	}
+}
+
 func TestGoldenIndex(t *testing.T) {
 	items := []sparseItem{{index: 9, offset: 100, earlier: math.MinInt64, position: 64}, {index: 12, offset: 140, earlier: 77, position: 4200}}
 	want := unhex(t, `

@@ -128,6 +128,7 @@ func FuzzSnapshot(f *testing.F) {
 
 func FuzzIndex(f *testing.F) {
 	f.Add(encodeIndex(1, 2, nil), uint64(5))
+	f.Add(withTally(encodeIndex(1, 2, nil), tally{4096, 128}), uint64(5))
 	f.Add(encodeIndex(1, 2, []sparseItem{{index: 1, position: 64}, {index: 7, offset: 9, earlier: 5, position: 4104}}), uint64(7))
 	f.Fuzz(func(t *testing.T, b []byte, i uint64) {
 		if len(b) >= indexHead {
@@ -137,7 +138,7 @@ func FuzzIndex(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again := encodeIndex(1, 2, nil); !bytes.Equal(again[:16+8], b[:16+8]) && index.n == 0 {
+		if again := encodeIndex(1, 2, nil); !bytes.Equal(again[:16+8], b[:16+8]) && index.n == 0 && !bytes.Equal(withTally(again, index.tally), b) {
 			t.Errorf("accepted %x", b)
 		}
 		if it, ok, err := index.find(func(it sparseItem) bool { return it.index <= Index(i) }); err == nil && ok && it.index > Index(i) {

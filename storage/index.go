@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"io"
 	"math"
 	"runtime/debug"
 	"sort"
@@ -13,6 +12,9 @@ import (
 const (
 	indexHead = 48
 	indexItem = 32
+
+	// tallyVersion is the version of an index file with a tally.
+	tallyVersion = 2
 
 	// indexBlock is the number of bytes of a segment that share one item.
 	indexBlock = 4 << 10
@@ -69,6 +71,14 @@ func encodeIndex(id uint64, seed uint32, items []sparseItem) []byte {
 	return b
 }
 
+// withTally adds a tally to the bytes of an index file.
+func withTally(b []byte, t tally) []byte {
+	binary.LittleEndian.PutUint64(b[32:], uint64(t.end))
+	binary.LittleEndian.PutUint64(b[40:], uint64(t.bookkeeping))
+	sealVersion(b[:indexHead], magicIndex, tallyVersion)
+	return b
+}
+
 // errBadIndex means that an index file, or an item in it, cannot be used. The
 // log then rebuilds the index, so no caller outside the package sees this error.
 var errBadIndex = errors.New("storage: bad index")
@@ -79,6 +89,7 @@ type sparse struct {
 	seed  uint32
 	items []byte
 	n     int
+	tally tally
 	unmap func() error
 }
 
@@ -90,11 +101,13 @@ func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
 			panic(errBadIndex)
 		}
 		n := binary.LittleEndian.Uint64(b[24:])
-		if binary.LittleEndian.Uint64(b[16:]) != id || !zero(b[32:indexHead]) ||
+		t := tally{int64(binary.LittleEndian.Uint64(b[32:])), int64(binary.LittleEndian.Uint64(b[40:]))}
+		if binary.LittleEndian.Uint64(b[16:]) != id || t.bookkeeping < 0 || t.bookkeeping > t.end ||
+			(t != tally{}) != (binary.LittleEndian.Uint32(b[8:]) == tallyVersion) ||
 			(len(b)-indexHead)%indexItem != 0 || n != uint64(len(b)-indexHead)/indexItem {
 			panic(errBadIndex)
 		}
-		index.items, index.n = b[indexHead:], int(n)
+		index.items, index.n, index.tally = b[indexHead:], int(n), t
 	})
 	if err != nil {
 		return nil, err
@@ -149,21 +162,4 @@ func guarded(read func()) (err error) {
 	}()
 	read()
 	return nil
-}
-
-// buildSparse scans a sealed segment and returns its items. Damaged ranges have none.
-func buildSparse(scan *scanner) ([]sparseItem, error) {
-	var b sparseBuilder
-	for {
-		pos := scan.at.position
-		f, _, g, err := scan.next()
-		switch {
-		case errors.Is(err, io.EOF):
-			return b.items, nil
-		case err != nil:
-			return nil, err
-		case g == nil:
-			b.add(f.index, f.base, f.time, f.records, pos)
-		}
-	}
 }

@@ -76,7 +76,7 @@ func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
 // RetentionPoint returns the highest log start that the limits ask for, or the current log start if they ask for none. It counts only whole
 // sealed segments. A segment can be deleted, oldest first, if any of these is true:
 //
-//	maxBytes    is more than 0, and the log without the segment still has at least that many bytes
+//	maxBytes    is more than 0, and the log without the segment still has at least that many bytes (RecordBytes)
 //	maxRecords  is more than 0, and the log without the segment still has at least that many records
 //	before      is more than 0, and all records of the segment are older than it (Unix milliseconds)
 //
@@ -84,16 +84,13 @@ func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
 func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Offset {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	var bytes int64
-	for _, s := range l.segments {
-		bytes += l.endLocked(s).position
-	}
+	bytes := l.recordBytesLocked(l.segments...)
 	point := l.start
 	for _, s := range l.segments {
 		if !s.meta.sealed {
 			break
 		}
-		bytes -= s.meta.end.position
+		bytes -= l.recordBytesLocked(s)
 		records := uint64(l.tail.offset - s.meta.end.offset)
 		if !(maxBytes > 0 && bytes >= maxBytes || maxRecords > 0 && records >= maxRecords || before > 0 && s.meta.maxTime < before) {
 			break

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,7 +13,7 @@ import (
 // again.
 var errGone = errors.New("storage: segment is gone")
 
-// segment is one segment file. Log.mu guards meta. The open file is reference-counted: a goroutine holds the segment while it reads or
+// segment is one segment file. Log.mu guards meta and tally. The open file is reference-counted: a goroutine holds the segment while it reads or
 // writes the file, and a held file is neither closed nor recycled.
 type segment struct {
 	fs      FS
@@ -20,6 +21,7 @@ type segment struct {
 	seed    uint32
 	id      identity
 	meta    segmentMeta
+	tally   tally             // zero until the sealed segment is counted
 	recycle func(name string) // gives the file to the pool
 
 	ready      int64       // end of the part that belongs to this segment, with the zeros after the frames; used only by the writer
@@ -203,14 +205,11 @@ func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 		index = nil
 	}
 	if index == nil {
-		scan := s.scanner(end)
-		items, err := buildSparse(&scan)
+		b, _, err := s.rebuildIndex(end)
 		if err != nil {
 			return nil, err
 		}
-		b := encodeIndex(s.id.id, s.seed, items)
-		s.writeIndex(b)
-		index = &sparse{seed: s.seed, items: b[indexHead:], n: len(items)}
+		index = &sparse{seed: s.seed, items: b[indexHead:], n: (len(b) - indexHead) / indexItem}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,6 +218,30 @@ func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 	}
 	s.index = index
 	return index, nil
+}
+
+// rebuildIndex scans a segment that is sealed at end, and writes its index file. Corrupt ranges get no items. It returns
+// the bytes of the file. The caller holds the segment and s.building.
+func (s *segment) rebuildIndex(end mark) ([]byte, tally, error) {
+	var b sparseBuilder
+	scan, t := s.scanner(end), tally{end: end.position}
+	for {
+		position := scan.at.position
+		f, _, g, err := scan.next()
+		switch {
+		case errors.Is(err, io.EOF):
+			file := withTally(encodeIndex(s.id.id, s.seed, b.items), t)
+			s.writeIndex(file)
+			return file, t, nil
+		case err != nil:
+			return nil, t, err
+		case g == nil:
+			b.add(f.index, f.base, f.time, f.records, position)
+			if f.records == 0 {
+				t.bookkeeping += f.size()
+			}
+		}
+	}
 }
 
 // mapIndex maps the index file. It returns nil if there is no good one.

@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"errors"
+	"slices"
+)
+
+// Bookkeeping is the frames without records: Raft's own entries, and what the caller replicates beside its records. It
+// does not count for a size limit. The log counts it as it writes, and keeps the count of a sealed segment in the index
+// file. A compacted segment has none.
+
+// tally is the size of the bookkeeping in a segment up to a position. It does not hold for a segment with another end.
+type tally struct{ end, bookkeeping int64 }
+
+// Usage describes what a segment holds.
+type Usage struct {
+	ID          uint64
+	Last        Index // its last entry
+	Bytes       int64
+	Bookkeeping int64 // the part of Bytes in frames without records; 0 until it is counted (CountBookkeeping)
+}
+
+// Usage describes the segments, oldest first.
+func (l *Log) Usage() []Usage {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	out := make([]Usage, len(l.segments))
+	for i, s := range l.segments {
+		end := l.endLocked(s)
+		out[i] = Usage{ID: s.meta.id, Last: end.index, Bytes: end.position, Bookkeeping: l.bookkeepingLocked(s)}
+	}
+	return out
+}
+
+// RecordBytes returns the size of the segments without their bookkeeping.
+func (l *Log) RecordBytes() int64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.recordBytesLocked(l.segments...)
+}
+
+func (l *Log) recordBytesLocked(segments ...*segment) (bytes int64) {
+	for _, s := range segments {
+		if end := l.endLocked(s); end.offset > s.meta.base {
+			bytes += end.position - l.bookkeepingLocked(s)
+		}
+	}
+	return bytes
+}
+
+func (l *Log) bookkeepingLocked(s *segment) int64 {
+	if !s.meta.sealed {
+		return l.index.bookkeeping
+	}
+	bytes, _ := s.sealedBookkeeping()
+	return bytes
+}
+
+// sealedBookkeeping returns the bookkeeping of a sealed segment, and whether that is known. The caller holds Log.mu.
+func (s *segment) sealedBookkeeping() (bytes int64, known bool) {
+	switch m := &s.meta; {
+	case m.thin:
+		return 0, true
+	case m.end.offset == m.base:
+		return m.end.position - headerBytes, true
+	case m.end.position == s.tally.end:
+		return s.tally.bookkeeping, true
+	}
+	return 0, false
+}
+
+// CountBookkeeping learns the bookkeeping of the segments that were sealed before the log was opened, newest first. If
+// an index file lacks the count, it reads the whole segment and writes that file again. It reads no further segment
+// after maxBytes, and returns how many bytes it has read. A later call continues.
+//
+// Errors: ErrClosed; errors from reading the disk.
+func (l *Log) CountBookkeeping(maxBytes int64) (read int64, err error) {
+	l.mu.RLock()
+	if l.closed {
+		l.mu.RUnlock()
+		return 0, ErrClosed
+	}
+	var unknown []place
+	for _, s := range slices.Backward(l.segments) {
+		if _, known := s.sealedBookkeeping(); s.meta.sealed && !known {
+			unknown = append(unknown, place{segment: s, end: s.meta.end})
+		}
+	}
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	defer l.reading.Done()
+
+	for _, p := range unknown {
+		t := p.segment.storedTally()
+		if t.end != p.end.position {
+			if read >= maxBytes {
+				break
+			}
+			read += p.end.position
+			t, err = p.segment.scanTally(p.end)
+		}
+		l.mu.Lock()
+		p.segment.tally = t // also after an error: a segment that cannot be read counts as records
+		l.mu.Unlock()
+		if err != nil {
+			break
+		}
+	}
+	return read, err
+}
+
+// storedTally returns the tally in the index file; zero if there is none.
+func (s *segment) storedTally() tally {
+	index := s.mapIndex()
+	if index == nil {
+		return tally{}
+	}
+	defer index.close()
+	return index.tally
+}
+
+// scanTally counts the bookkeeping of a segment that is sealed at end, and stores the result in a new index file.
+func (s *segment) scanTally(end mark) (tally, error) {
+	t := tally{end: end.position}
+	if err := s.hold(); errors.Is(err, errGone) || isMissing(err) {
+		return t, nil
+	} else if err != nil {
+		return t, err
+	}
+	defer s.release()
+	s.building.Lock()
+	defer s.building.Unlock()
+	_, t, err := s.rebuildIndex(end)
+	return t, err
+}
