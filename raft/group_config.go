@@ -44,6 +44,9 @@ type GroupConfig struct {
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
 	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
 	Full func() bool
+	// Room reports whether a full disk can still take that many bytes of settled records. An erasure ends only after the
+	// replica has fetched them. Default: it can.
+	Room func(bytes int64) bool
 	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often for the same entries.
 	// It must not block. The caller should have them repaired (Group.Repair). Default: none.
 	Damaged func(*storage.CorruptError)
@@ -116,6 +119,9 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	}
 	if c.Joining == nil {
 		c.Joining = func() bool { return false }
+	}
+	if c.Room == nil {
+		c.Room = func(int64) bool { return true }
 	}
 	if c.Full == nil {
 		c.Full = func() bool { return false }

@@ -151,6 +151,7 @@ const (
 
 // fetch adds the records below end to im.
 func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) error {
+	var fetched int64
 	for at, failures := im.From(), 0; at < end; {
 		var a RecordsResponse
 		err := g.call(ctx, from, &RecordsRequest{From: at, To: end}, &a, nil)
@@ -158,15 +159,17 @@ func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, en
 			if failures++; failures == fetchAttempts || ctx.Err() != nil {
 				return err
 			}
-			select {
-			case <-time.After(fetchPause):
-				continue
-			case <-ctx.Done():
+			if !sleep(ctx, fetchPause) {
 				return ctx.Err()
 			}
+			continue
 		}
 		if a.Next <= at {
 			return malformed("message", "records up to offset %d after a request from %d", a.Next, at)
+		}
+		if fetched += int64(len(a.Entries)); g.cfg.Full() && !g.cfg.Room(fetched) {
+			g.refused.Store(true)
+			return ErrFull
 		}
 		if err := eachEntry(a.Entries, im.Add); err != nil {
 			return err

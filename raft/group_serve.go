@@ -63,6 +63,9 @@ func (g *Group) Deliver(request any) (any, error) {
 			g.refused.Store(full)
 		}
 		if full {
+			empty := *r // the replica can delete only what it knows to be committed
+			empty.Entries = nil
+			_, _ = g.Deliver(&empty)
 			return nil, ErrFull
 		}
 		for _, l := range r.Entries {

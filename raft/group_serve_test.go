@@ -118,3 +118,19 @@ func TestVotesDoNotPileUpBehindAHungDisk(t *testing.T) {
 	release()
 	wait(t, done, "the append")
 }
+
+// The leader has a record that no follower accepts. Reads do not wait for it, and do not force it onto the full disks.
+func TestReadWithAFullMajority(t *testing.T) {
+	var full atomic.Bool
+	watchTrio(t, func(_ ServerID, c *PartitionConfig) { c.Full = full.Load }, func(t *testing.T, w *watchedTrio) {
+		w.publish("1.1")
+		full.Store(true)
+		defer full.Store(false)
+		must(t, w.replicas["1.1"].Publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 100)))
+		for id, p := range w.replicas {
+			if err := <-w.read(id); err != nil || p.HighWatermark() != 1 {
+				t.Errorf("%s: %v, high watermark %d", id, err, p.HighWatermark())
+			}
+		}
+	})
+}

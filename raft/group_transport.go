@@ -206,9 +206,12 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // needs that much memory on both nodes.
 const maxAppendBytes = 1 << 20
 
+// smallEntryBytes is the size up to which an entry joins a request beyond maxAppendBytes.
+const smallEntryBytes = 16 << 10
+
 // load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed maxAppendBytes. raft counts only the
-// remaining ones, and sends the others next. A new log start stays in the same request as the records before it, because a replica with a
-// full disk accepts records only in such a request.
+// remaining ones, and sends the others next. Small entries stay in the same request as the records before them, because a replica with a
+// full disk accepts records only together with an entry that frees space.
 func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 	bytes := 0
 	for i, l := range req.Entries {
@@ -216,7 +219,7 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 		if l.Type == hraft.LogCommand && l.Data == nil {
 			l.Data, err = t.payload(l)
 		}
-		if bytes += len(l.Data); err == nil && (i == 0 || bytes <= maxAppendBytes || len(l.Data) <= logStartBytes) {
+		if bytes += len(l.Data); err == nil && (i == 0 || bytes <= maxAppendBytes || len(l.Data) <= smallEntryBytes) {
 			continue
 		}
 		if i == 0 {

@@ -26,7 +26,8 @@ type PartitionConfig struct {
 	Voters []ServerID
 	Join   bool
 	Full   func() bool
-	// Joining is as in GroupConfig.
+	// Room and Joining are as in GroupConfig.
+	Room    func(bytes int64) bool
 	Joining func() bool
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
@@ -222,6 +223,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 	_, err := StartGroup(GroupConfig{
 		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: partitionMachine{p},
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
+		Room:             cfg.Room,
 		Joining:          cfg.Joining,
 		Learners:         cfg.Learners,
 		ReadersWait:      cfg.ReadersWait,

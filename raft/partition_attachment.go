@@ -29,8 +29,8 @@ type Releaser interface {
 	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for concurrent use. After an error
 	// the replica keeps the records, and asks again later.
 	//
-	// leader is empty if the replica has applied the commands about these records. Otherwise that server wants to replace the replica's log by
-	// a snapshot.
+	// leader is empty if the replica has applied the commands about these records. Otherwise only that server has them: it wants to replace
+	// the replica's log by a snapshot, or has told it of a new log start.
 	Release(ctx context.Context, from, to storage.Offset, leader ServerID) error
 }
 
@@ -69,7 +69,12 @@ const transferPatience = 5 * time.Second
 // Each call costs an entry, which travels between the records. So make one call at a time, and collect commands meanwhile.
 //
 // Errors: ErrNotLeader (nothing was written), ErrUnknownOutcome, ErrTooLarge above MaxEntryBytes, ErrFailed, ErrClosed.
-func (p *Partition) Control(data []byte) error {
+func (p *Partition) Control(data []byte) error { return p.control(data, false) }
+
+// ControlToFree is Control for a command that frees space. Followers with a full disk accept it too.
+func (p *Partition) ControlToFree(data []byte) error { return p.control(data, true) }
+
+func (p *Partition) control(data []byte, frees bool) error {
 	if len(data) == 0 || len(data) > MaxEntryBytes {
 		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, len(data), MaxEntryBytes)
 	}
@@ -78,7 +83,11 @@ func (p *Partition) Control(data []byte) error {
 		if !p.IsLeader() {
 			return p.group.notLeader()
 		}
-		_, err := p.group.Propose(context.Background(), entry).Wait()
+		proposal := p.group.Propose(context.Background(), entry)
+		if frees && !p.group.OnlyVoter() {
+			_ = p.group.Barrier(p.group.ctx) // no follower refuses a request with a barrier (Group.published)
+		}
+		_, err := proposal.Wait()
 		// During a leadership transfer, raft refuses entries for a moment, and this node may stay the leader.
 		if !errors.Is(err, ErrNotLeader) || time.Since(began) > transferPatience {
 			return err

@@ -11,7 +11,7 @@ import (
 
 // Retention says which records a partition keeps. A zero field sets no limit. Records that exceed any limit may be deleted.
 type Retention struct {
-	Bytes   int64     // size of the log
+	Bytes   int64     // size of the log without bookkeeping
 	Records uint64    // records in the partition
 	Since   time.Time // records with an older time may be deleted
 }
@@ -49,6 +49,9 @@ func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 			return p.LocalStart(), err
 		}
 	}
+	if policy.Bytes > 0 && p.cfg.Log.Bounds().Bytes > policy.Bytes {
+		p.CountBookkeeping()
+	}
 	return min(p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan), p.HighWatermark()), nil
 }
 
@@ -66,6 +69,27 @@ func (p *Partition) DeleteBelow(to storage.Offset) error {
 	if _, err := p.group.Propose(context.Background(), encodeLogStart(to)).Wait(); err != nil {
 		return fmt.Errorf("raft: moving the log start of group %d to %d: %w", p.cfg.ID, to, err)
 	}
+	return nil
+}
+
+// FollowLogStart deletes the applied records below a log start that leader has committed, although this replica has not
+// reached that entry. Errors: those of Releaser.Release; ErrClosed.
+func (p *Partition) FollowLogStart(to storage.Offset, leader ServerID) error {
+	p.mu.Lock()
+	to = min(to, p.state.end)
+	p.mu.Unlock()
+	if to <= p.LocalStart() {
+		return nil
+	}
+	if err := p.release(to, leader); err != nil {
+		return err
+	}
+	p.group.restartMu.Lock() // keeps Close from waiting for the background before the trim has begun
+	defer p.group.restartMu.Unlock()
+	if p.group.current() == nil {
+		return ErrClosed
+	}
+	p.setLogStart(to)
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -155,4 +156,24 @@ func TestFollowerFetchesSettledRecords(t *testing.T) {
 	if got, _ := fourth.records(); got >= int(k.next)/2 {
 		t.Errorf("the new replica fetched %d of %d records", got, k.next)
 	}
+}
+
+func TestAFullFollowerFetchesRecordsOnlyWithRoom(t *testing.T) {
+	var room atomic.Bool
+	g := newTrio(t, func(id ServerID, c *PartitionConfig) {
+		lasting(id, c)
+		c.CommitTimeout, c.Full, c.Room = 50*time.Millisecond, func() bool { return id == "3.1" }, func(int64) bool { return room.Load() }
+	})
+	leader, full := g.leader(), g.replicas["3.1"]
+	must(t, full.Group().ConfirmProposals(t.Context()))
+	g.net.isolate("3.1", true)
+	(&keyed{newest: make(map[string]storage.Offset)}).publish(leader, 1)
+	eventually(t, "settled records", func() bool { done, _ := leader.SettleBelow(5, false); return done })
+	g.net.isolate("3.1", false)
+	eventually(t, "the refusal", full.Group().RefusesRecords)
+	if high := full.HighWatermark(); high != 0 {
+		t.Fatalf("the full follower has fetched %d records", high)
+	}
+	room.Store(true)
+	eventually(t, "the records", func() bool { return full.HighWatermark() == 5 })
 }

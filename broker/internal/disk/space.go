@@ -132,6 +132,9 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 	return room
 }
 
+// RoomToRewrite reports whether the node may write that many bytes in order to free space. That may use the floor.
+func (s *Space) RoomToRewrite(bytes int64) bool { return !s.Full.Load() || s.Free.Load() > 4*bytes }
+
 // Refusal is the error for a client whose request would use the disk.
 func (s *Space) Refusal() error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),

@@ -149,6 +149,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n.keeping.Go(n.Manager.Foretell)
 	n.keeping.Go(n.Manager.KeepHistory)
 	n.keeping.Go(n.Keeper.KeepLatest)
+	n.keeping.Go(n.Keeper.BoundBookkeeping)
 	n.keeping.Go(n.Keeper.SweepErasures)
 	n.keeping.Go(n.Keeper.EndErasures)
 	n.keeping.Go(n.Keeper.KeepTiers)

@@ -31,6 +31,7 @@ const (
 	AskErased    Question = 16 // a group; how far its replica is with the erasures
 	AskSees      Question = 17 // a chunk; why the store of the node lacks its object, or ""
 	AskChunks    Question = 18 // a group; its chunks in the object store
+	AskDeletions Question = 19 // a partition; its log start and its erasures, from the leader
 	AskRedrive   Question = 20 // admin.Redrive; what the node has published again
 	AskRestore   Question = 25 // admin.Restore; where the partition ends
 	AskSettle    Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped

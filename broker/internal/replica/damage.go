@@ -171,6 +171,11 @@ func (d *Damage) Kept(start storage.Offset) (out []DamagedRange) {
 	return out
 }
 
+// Touches reports whether records of [from, to) are known to be corrupt.
+func (d *Damage) Touches(from, to storage.Offset) bool {
+	return slices.ContainsFunc(d.Kept(from), func(r DamagedRange) bool { return r.start < to })
+}
+
 // FoundDamage notes damage in the log of a partition, and has it repaired if other nodes have replicas. It does not block.
 func (rs *Replicas) FoundDamage(p *Partition, c *storage.CorruptError) {
 	if !p.Damage.add(c) {

@@ -74,12 +74,15 @@ type Erasures struct {
 	end     atomic.Uint64 // no record from this offset on is erased or removed, and still on a disk
 	changes atomic.Uint64
 
+	unfinished atomic.Bool // hidden is not empty; end may still be 0
+
 	mu       sync.Mutex
 	state    erase.State
-	hidden   []erase.Erasure                 // state.Hidden
+	hidden   []erase.Erasure                 // state.Hidden and early
+	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
 	clean    map[string]bool                 // erasures whose records are gone here, by ID
-	filled   uint64                          // Partition.Restored plus repaired when clean was begun; records that came later may have to go
+	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
 	why      string                          // why the others are not gone; empty: nobody knows yet
 	sweep    *erase.Sweep                    // the present one, or nil
 
@@ -94,14 +97,14 @@ type Erasures struct {
 	expired  time.Time // when expiry ran last
 
 	repairing atomic.Int32  // repairs that may bring erased records from another replica
-	repaired  atomic.Uint64 // those that have ended
+	refills   atomic.Uint64 // rises when one has ended, and when early changes: what was swept must be swept again
 }
 
 // repair says that a repair begins. The caller calls ended when it has ended.
 func (e *Erasures) repair() (ended func()) {
 	e.repairing.Add(1)
 	return func() {
-		e.repaired.Add(1)
+		e.refills.Add(1)
 		e.repairing.Add(-1)
 		e.replicas.ErasuresChanged()
 	}
@@ -118,7 +121,9 @@ func (e *Erasures) below() storage.Offset {
 // publishLocked tells readers of a new state.
 func (e *Erasures) publishLocked() {
 	var end storage.Offset
-	e.hidden = e.state.Hidden()
+	e.endEarlyLocked()
+	e.hidden = append(slices.Clip(e.state.Hidden()), e.early...)
+	e.unfinished.Store(len(e.hidden) > 0)
 	for _, one := range e.hidden {
 		end = max(end, one.Below)
 	}
@@ -177,14 +182,14 @@ func (rs *Replicas) ErasuresChanged() {
 	base.Signal(rs.EndSoon)
 }
 
-// begin returns the erasures whose records may still be here. filled is the present value of Partition.Restored plus repaired.
+// begin returns the erasures whose records may still be here. filled is the present value of Partition.Restored plus refills.
 func (e *Erasures) begin(filled uint64) (left []erase.Erasure) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.clean == nil || e.filled != filled {
 		e.clean, e.filled, e.sweep = make(map[string]bool), filled, nil
 	}
-	for _, one := range e.state.Erasures() {
+	for _, one := range slices.Concat(e.state.Erasures(), e.early) {
 		if !e.clean[one.ID] {
 			left = append(left, one)
 		}
@@ -206,7 +211,7 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 		return
 	}
 	known := make(map[string]bool)
-	for _, one := range e.state.Erasures() { // not those that have ended
+	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
 		known[one.ID] = e.clean[one.ID] || slices.ContainsFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID })
 	}
 	e.clean, e.why, e.sweep = known, "", nil
@@ -233,10 +238,14 @@ func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgre
 // ErasuresHere says how far this node's replica is with the erasures.
 func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	e := &p.Erasures
-	importing, filled := p.Raft.Importing() || e.repairing.Load() > 0, p.Raft.Restored()+e.repaired.Load()
+	importing := p.Raft.Importing() || e.repairing.Load() > 0
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	filled := p.Raft.Restored() + e.refills.Load()
 	r := ErasureProgress{Run: e.run + filled, Why: e.why}
+	if r.Why == "" && len(e.early) > 0 {
+		r.Why = "its disk is full: it erases the records that it has, and confirms that when it has caught up"
+	}
 	if e.sweep != nil {
 		r.Left = e.sweep.Left()
 	}

@@ -55,8 +55,8 @@ func (e *Erasures) Removals() uint64 {
 	return e.state.Removals()
 }
 
-// Unfinished reports whether a replica may have erased or removed records on its disk.
-func (e *Erasures) Unfinished() bool { return e.end.Load() > 0 }
+// Unfinished reports whether an erasure has not ended, or removed records wait for one.
+func (e *Erasures) Unfinished() bool { return e.unfinished.Load() }
 
 // matcher finds those records.
 func (e *Erasures) matcher() *erase.Matcher {

@@ -66,7 +66,7 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	e.expiring.Lock()
 	defer e.expiring.Unlock()
-	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || rs.disk.Space.Full.Load() {
+	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || !p.RoomToCompact() {
 		return
 	}
 	e.expired = now

@@ -38,6 +38,7 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	peer.Handle(rs.peers, peer.AskUpdate, rs.answerUpdate)
 	peer.Handle(rs.peers, peer.AskReadable, rs.answerReadable)
 	peer.Handle(rs.peers, peer.AskErased, rs.answerErased)
+	peer.Handle(rs.peers, peer.AskDeletions, rs.answerDeletions)
 	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)
 	peer.Handle(rs.peers, peer.AskChunks, rs.answerChunks)
 

@@ -52,6 +52,9 @@ func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []Stat
 	for i, p := range parts {
 		all.Go(func() error {
 			confirmed := !confirm || p.Raft.Group().Confirm(ctx) == nil
+			if !confirmed {
+				p.FollowDeletions(ctx) // the leader may be waiting to answer an erasure (AwaitFollowers)
+			}
 			if states[i] = p.State(); !confirmed {
 				states[i].Leader = ""
 			}

@@ -18,14 +18,14 @@ const followerPatience = 10 * time.Second
 // nil if there is nothing to do, or if the caller has to try again.
 func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	e := &p.Erasures
-	filled := p.Raft.Restored() + e.repaired.Load()
+	filled := p.Raft.Restored() + e.refills.Load()
 	left := e.begin(filled)
 	if len(left) == 0 {
 		return nil
 	}
-	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, func(a, b erase.Erasure) bool { return a.ID == b.ID }) {
+	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
 		e.sweeping, e.began = left, time.Now()
-		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest, Erasures: left, Room: rs.roomToSweep, Pause: rs.HalfTime()})
+		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest, Erasures: left, Room: rs.disk.Space.RoomToRewrite, Pause: rs.HalfTime()})
 		e.mu.Lock()
 		e.sweep = next
 		e.mu.Unlock()
@@ -49,7 +49,10 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	return func() { e.swept(left, filled) }
 }
 
-// roomToSweep reports whether a segment may be written again. That needs space for a moment, and then frees some.
-func (rs *Replicas) roomToSweep(bytes int64) bool {
-	return !rs.disk.Space.Full.Load() || rs.disk.Space.Free.Load() > 4*bytes
+// RoomToCompact reports whether there is room to write any segment of this replica again.
+func (p *Partition) RoomToCompact() bool {
+	return p.replicas.disk.Space.RoomToRewrite(min(p.Raft.Log().Bounds().Bytes, max(p.replicas.Config().SegmentBytes, mergedBytes)))
 }
+
+// mergedBytes is about the largest segment that compaction makes of smaller ones.
+const mergedBytes = 64 << 20

@@ -31,7 +31,7 @@ func (kp *Keeper) KeepLatest() {
 
 // PassOver looks at one partition.
 func (kp *Keeper) PassOver(p *replica.Partition) {
-	if !kp.disk.MayDelete() || kp.disk.Space.Full.Load() {
+	if !kp.disk.MayDelete() || !p.RoomToCompact() {
 		return
 	}
 	var done latest.Result

@@ -127,13 +127,13 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 		}
 	}
 	if replaced >= 0 {
-		if err := p.Raft.Control(erase.End(unfinished[replaced].ID)); err != nil {
+		if err := p.Raft.ControlToFree(erase.End(unfinished[replaced].ID)); err != nil {
 			return out, err
 		}
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
 	e.Began = kp.Config().Clock().UnixMilli()
-	return out, p.Raft.Control(erase.Begin(&e))
+	return out, p.Raft.ControlToFree(erase.Begin(&e))
 }
 
 // countTime is for how long a node counts records, at most.

@@ -25,21 +25,24 @@ func (kp *Keeper) Retain(now time.Time, trusted bool) {
 		now = time.Time{}
 	}
 	for _, p := range kp.replicas.Partitions.All() {
+		p.FollowDeletions(kp.Ctx)
 		kp.retainIn(p, now)
 	}
 }
 
 // retainIn is retain for one partition. If now is zero, only size and number count. The leader decides for all replicas.
 func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
-	if !p.Raft.IsLeader() {
-		return
-	}
 	st := kp.Catalog.State().Streams[p.Stream().ID]                      // p takes over an update a moment later
 	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
 		return
 	}
-	if keep := retentionOf(st, now); keep != (raft.Retention{}) {
+	switch keep := retentionOf(st, now); {
+	case keep == raft.Retention{}:
+	case p.Raft.IsLeader():
 		kp.retainLocal(p, keep)
+	default: // a follower seals its old segment as the leader does, because it too frees only whole segments
+		_, err := p.Raft.Exceeds(raft.Retention{Since: keep.Since})
+		kp.retentionFailed(p, err)
 	}
 }
 
@@ -72,7 +75,7 @@ func (kp *Keeper) retainLocal(p *replica.Partition, keep raft.Retention) {
 
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
 func (kp *Keeper) retentionFailed(p *replica.Partition, err error) {
-	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
+	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
 		kp.Log.Warn("retention failed", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 	}
 }
@@ -95,7 +98,8 @@ func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
 	if len(state.Chunks) > 0 && local.Start < state.End {
 		keep.Bytes = 0 // the log still has records that are in the store, and they would count twice
 	}
-	left := state.Bytes() + local.Bytes
+	p.Raft.CountBookkeeping()
+	left := state.Bytes() + p.Raft.Log().RecordBytes()
 	to, kept := storage.Offset(0), len(state.Chunks)
 	for _, c := range state.Chunks {
 		left -= c.Bytes
@@ -108,7 +112,7 @@ func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
 	}
 	if to > 0 {
 		consume.Of(p).CountLost(state.Chunks[0].First, to)
-		if err := p.Raft.Control(tier.Delete(to)); err != nil {
+		if err := p.Raft.ControlToFree(tier.Delete(to)); err != nil {
 			kp.retentionFailed(p, err)
 			return
 		}

@@ -118,7 +118,7 @@ func (kp *Keeper) endIn(p *replica.Partition) error {
 		if !slices.Contains(clean, id) {
 			continue
 		}
-		if err := p.Raft.Control(erase.End(id)); err != nil {
+		if err := p.Raft.ControlToFree(erase.End(id)); err != nil {
 			return err
 		}
 	}

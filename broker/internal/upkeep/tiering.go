@@ -122,7 +122,7 @@ func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error
 		_ = kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
 		return err
 	}
-	if err := p.Raft.Control(tier.Add(chunk)); err != nil {
+	if err := p.Raft.ControlToFree(tier.Add(chunk)); err != nil {
 		return err // if it was committed nevertheless, the next leader goes on
 	}
 	if added := p.Tier.State().Find(from); added == nil || *added != chunk {
@@ -145,5 +145,5 @@ func (kp *Keeper) removeDeleted(p *replica.Partition, state *tier.State) error {
 			return err
 		}
 	}
-	return p.Raft.Control(tier.Removed(state.Deleted[len(state.Deleted)-1].End))
+	return p.Raft.ControlToFree(tier.Removed(state.Deleted[len(state.Deleted)-1].End))
 }

@@ -1,0 +1,82 @@
+package raft
+
+import (
+	"errors"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Commits, acks and elections add entries without records to the log: bookkeeping. Once a snapshot covers such an entry,
+// only a follower that lags needs it. Retention never reaches it in a partition that gets few records. So each replica
+// settles its bookkeeping when there is too much, and writes the segments again without it.
+
+// countAtOnce is how many bytes of segments without a stored count a size limit waits for. Older ones count as records
+// until a later call reaches them.
+const countAtOnce = 256 << 20
+
+// CountBookkeeping prepares the log for a decision by size (storage.Log.RecordBytes). It may read the disk.
+func (p *Partition) CountBookkeeping() {
+	if _, err := p.cfg.Log.CountBookkeeping(countAtOnce); err != nil && !errors.Is(err, storage.ErrClosed) {
+		p.group.logger.Warn("a segment cannot be read, so all its bytes count for the size limit", zap.Error(err))
+	}
+}
+
+// SettleBookkeeping settles the entries that the newest snapshot covers, if their segments have more than allowed bytes
+// of bookkeeping, and reports whether it did. Up to twice as much, a leader waits for followers that lack the entries.
+func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
+	snapshots := p.cfg.Log.Snapshots()
+	if len(snapshots) == 0 {
+		return false, nil
+	}
+	last, bytes := snapshots[len(snapshots)-1].Index, int64(0)
+	for _, u := range p.cfg.Log.Usage() {
+		if u.Last <= last {
+			bytes += u.Bookkeeping
+		}
+	}
+	if bytes <= allowed || bytes <= 2*allowed && p.group.sending(last) {
+		return false, nil
+	}
+	return true, p.written("settling entries", p.cfg.Log.Settle(last))
+}
+
+// worthDropping is the least share of bookkeeping in a segment for which DropBookkeeping writes it again: a 16th.
+const worthDropping = 16
+
+// DropBookkeeping writes settled segments again without their bookkeeping, if may allows it for the segment. All records
+// stay. It merges only segments without records, so that retention can still delete in the same steps.
+//
+// Errors: those of Rewrite.
+func (p *Partition) DropBookkeeping(may func(storage.SettledSegment) bool, pause func(bytes int64) error) error {
+	worth := make(map[uint64]bool)
+	for _, u := range p.cfg.Log.Usage() {
+		worth[u.ID] = u.Bookkeeping > u.Bytes/worthDropping
+	}
+	keepAll := Thinning{
+		All:  true,
+		Keep: func(storage.Offset, *wire.Record) bool { return true },
+		Damaged: func(c *storage.CorruptError, _ func(storage.Entry) error) error {
+			if c.Start == c.End { // only bookkeeping is corrupt
+				return nil
+			}
+			return c
+		},
+	}
+	for rest := p.cfg.Log.Settled(); len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].End == rest[0].Base {
+			n++
+		}
+		if slices.ContainsFunc(rest[:n], func(s storage.SettledSegment) bool { return worth[s.ID] }) && may(rest[0]) {
+			if _, err := p.Rewrite(rest[:n], keepAll, pause); err != nil {
+				return err
+			}
+		}
+		rest = rest[n:]
+	}
+	return nil
+}
