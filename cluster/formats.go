@@ -35,6 +35,8 @@ const (
 	FormatDelays = 13 // queues obey the delays of records; Stream.IDWindow
 
 	FormatCommits = 14 // offsets that clients commit without being members
+
+	FormatAges = 15 // age marks in partitions whose time is ahead of the clock
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

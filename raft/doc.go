@@ -25,10 +25,10 @@
 //	| with kind 5, for each record with an id: Record u32 (records before it) | ID 16 bytes |
 //	+--------------------------------------------------------------------------------------+
 //
-//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6, 4 for kind 7; a reader refuses higher ones (ErrFormat)
+//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6, 4 for kind 7, 5 for kind 8; a reader refuses higher ones (ErrFormat)
 //	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (partition_kept.go), 5 data with ids,
 //	                   6 records with the offsets of another log (partition_restored.go), 7 as 5, and after the ids an i64 above 0: for how
-//	                   many ms the partition keeps ids; 0 is invalid, so zeroed bytes never decode
+//	                   many ms the partition keeps ids, 8 age mark; 0 is invalid, so zeroed bytes never decode
 //	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
 //	Number        u64  counts the data entries that the proposer sealed in that term, from 1
 //	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term
@@ -39,7 +39,8 @@
 //
 // A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
 // In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
-// rest of it belongs to the partition's Attachment (partition_attachment.go).
+// rest of it belongs to the partition's Attachment (partition_attachment.go). An age mark has a header of zeros, an offset (u64)
+// and a reading of the partition's stopwatch (u64, ms, at most 2^50); see partition_age.go.
 //
 // An entry has no checksum of its own, because the storage frame around it has one, and so has each batch.
 //

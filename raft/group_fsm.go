@@ -3,6 +3,7 @@ package raft
 import (
 	"fmt"
 	"io"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -35,6 +36,9 @@ type recordMachine interface {
 
 	// LastTime returns the time of the last applied record, Unix milliseconds.
 	LastTime() int64
+
+	// knownSince returns InstallRecordsRequest.Since, if tombstones stay for grace.
+	knownSince(grace time.Duration) int64
 
 	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps its log.
 	release(to storage.Offset, leader ServerID) error

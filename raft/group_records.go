@@ -187,8 +187,9 @@ func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, en
 func (g *Group) sendSnapshot(req *hraft.InstallSnapshotRequest) any {
 	if b := g.cfg.Log.Bounds(); b.Settled > b.Start {
 		var since int64
-		if grace := time.Duration(g.grace.Load()); grace > 0 { // otherwise no deletions of keys have been removed
-			since = g.lastTime() - grace.Milliseconds()/2
+		m, ok := g.cfg.Machine.(recordMachine)
+		if grace := time.Duration(g.grace.Load()); ok && grace > 0 { // otherwise no deletions of keys have been removed
+			since = m.knownSince(grace)
 		}
 		return &InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}
 	}

@@ -85,6 +85,7 @@ func FuzzState(f *testing.F) {
 	f.Add((&partitionState{table: newProducerTable(defaultLimits)}).encode())
 	f.Add(stateWithIDs(nil).encode())
 	f.Add(stateWithWindow().encode())
+	f.Add(stateWithAges().encode())
 	f.Add(stateWithIDs([]byte("data")).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b == nil {

@@ -166,6 +166,7 @@ type Partition struct {
 	tracksKeys    atomic.Bool // keys.on
 	logStart      atomic.Uint64
 	restored      atomic.Uint64
+	aging         aging
 
 	mu     sync.Mutex // held only briefly, never while waiting; Publish takes it on event loops
 	idle   *sync.Cond // uses mu; signalled when nothing is queued or in flight
@@ -330,7 +331,7 @@ type Older interface {
 func (p *Partition) Restored() uint64 { return p.restored.Load() }
 
 // LastTime returns the time of the last record that this replica has applied, Unix milliseconds. It never goes back, and is the same on every
-// replica. So it is a better clock than that of the node for what depends on the age of records.
+// replica. It may be far in the future, so StoredAt decides about the age of records.
 func (p *Partition) LastTime() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

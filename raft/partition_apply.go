@@ -35,6 +35,8 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 	switch {
 	case h.kind == kindLogStart:
 		p.applyLogStart(logStart(e.Payload))
+	case h.kind == kindAgeMark:
+		p.applyAgeMark(ageMarkOf(e.Payload))
 	case h.kind == kindControl:
 		if err := p.cfg.Attachment.Apply(e.Payload[entryHeaderBytes:]); err != nil {
 			p.group.fail(fmt.Errorf("raft: the control entry at index %d: %w", e.Index, err))
@@ -207,6 +209,7 @@ func (m partitionMachine) Restore(data []byte) error {
 	state.attached = nil
 	p.mu.Lock()
 	p.state = state
+	p.setStopwatchLocked(time.Now())
 	p.restored.Add(1)
 	p.stamp = max(p.stamp, state.time)
 	p.mu.Unlock()

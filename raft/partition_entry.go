@@ -17,7 +17,8 @@ const (
 	descriptorBytes  = 22
 	entryIDBytes     = 20
 	logStartBytes    = entryHeaderBytes + 8
-	maxEntryVersion  = 4
+	ageMarkBytes     = entryHeaderBytes + 16
+	maxEntryVersion  = 5
 )
 
 var (
@@ -36,6 +37,7 @@ const (
 	kindIDs      entryKind = 5 // data, and some records have ids; 4 is kindKept
 	kindRestored entryKind = 6 // records with the offsets of another log (partition_restored.go)
 	kindWindow   entryKind = 7 // as kindIDs, and then for how long the partition keeps ids
+	kindAgeMark  entryKind = 8 // a reading of the stopwatch (partition_age.go)
 )
 
 // hasRecords reports whether entries of this kind have records.
@@ -55,6 +57,8 @@ func (k entryKind) windowBytes() int {
 // version returns the version of entries of this kind. Programs that are older than a kind refuse its entries by their version.
 func (k entryKind) version() uint8 {
 	switch {
+	case k >= kindAgeMark:
+		return 5
 	case k >= kindWindow:
 		return 4
 	case k >= kindRestored:
@@ -154,6 +158,11 @@ func parseHeader(b []byte) (entryHeader, error) {
 	case kindLogStart:
 		if len(b) != logStartBytes || h != (entryHeader{kind: kindLogStart}) {
 			return entryHeader{}, malformed("entry", "impossible log start of %d bytes", len(b))
+		}
+		return h, nil
+	case kindAgeMark:
+		if len(b) != ageMarkBytes || h != (entryHeader{kind: kindAgeMark}) || uint64(ageMarkOf(b).at) > maxReading {
+			return entryHeader{}, malformed("entry", "impossible age mark of %d bytes", len(b))
 		}
 		return h, nil
 	case kindControl:

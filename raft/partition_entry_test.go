@@ -124,6 +124,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(sealed(1, 1, 0, 1))
 	f.Add(sealed(3, 5, 4, 2, 7))
 	f.Add(encodeLogStart(12))
+	f.Add(encodeAgeMark(ageMark{12, 500}))
 	f.Add(encodeControl([]byte("data")))
 	f.Add(withIDs(sealed(3, 5, 4, 2, 7), entryID{1, wire.IDOf("a")}, entryID{8, wire.IDOf("b")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -131,6 +132,12 @@ func FuzzEntry(f *testing.F) {
 		if err != nil {
 			if !errors.Is(err, ErrFormat) {
 				t.Fatalf("untyped error %v", err)
+			}
+			return
+		}
+		if h.kind == kindAgeMark {
+			if !bytes.Equal(encodeAgeMark(ageMarkOf(b)), b) {
+				t.Fatal("an age mark does not encode to the same bytes")
 			}
 			return
 		}

@@ -3,7 +3,6 @@ package raft
 import (
 	"bytes"
 	"encoding/binary"
-	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -52,13 +51,13 @@ func (w *idWindow) len() int { return int(w.next - w.first) }
 
 func (w *idWindow) at(n uint64) *storedID { return &w.ring[n&uint64(len(w.ring)-1)] }
 
-// find returns the offset of the newest record with this id, if it was stored at a time or later.
-func (w *idWindow) find(id wire.ID, since int64) (storage.Offset, bool) {
+// find returns the offset and the time of the newest record with this id.
+func (w *idWindow) find(id wire.ID) (offset storage.Offset, stamp int64, ok bool) {
 	slot, ok := w.slots[id]
-	if !ok || w.ring[slot].time < since {
-		return 0, false
+	if !ok {
+		return 0, 0, false
 	}
-	return w.ring[slot].offset, true
+	return w.ring[slot].offset, w.ring[slot].time, true
 }
 
 // add adds an id. It forgets the oldest one if there are maxIDs.
@@ -100,13 +99,13 @@ func (w *idWindow) estimateTimes(now int64) {
 	}
 }
 
-// advance notes that an entry with records comes at the time now, so many ms after the one before. It forgets the ids that are too old.
-func (w *idWindow) advance(ms, now int64) {
+// advance notes that records come so many ms after those before. It forgets the ids that are too old by age, in ms.
+func (w *idWindow) advance(ms int64, age func(*storedID) int64) {
 	if w.len() == 0 {
 		return
 	}
 	w.clock += min(ms, maxIDGap.Milliseconds())
-	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() && (w.keep == 0 || w.at(w.first).time <= now-w.keep) {
+	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() && (w.keep == 0 || age(w.at(w.first)) >= w.keep) {
 		if w.dropOldest(); w.len() == 0 {
 			*w = idWindow{} // a map never shrinks
 			return
@@ -218,13 +217,14 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	if p.state.ids.len() == 0 {
 		return nil
 	}
-	since := int64(math.MinInt64)
+	var now int64
 	if window > 0 {
-		since = max(p.stamp, p.cfg.Clock().UnixMilli()) - windowMillis(window) + 1
+		now = p.cfg.Clock().UnixMilli()
 	}
 	var dup *DuplicateError
 	for i := 0; i < len(ids); i += wire.IDBytes {
-		if offset, ok := p.state.ids.find(wire.ID(ids[i:]), since); ok {
+		offset, stamp, ok := p.state.ids.find(wire.ID(ids[i:]))
+		if ok && (window <= 0 || now-p.StoredAt(offset, stamp, now) < windowMillis(window)) {
 			if dup == nil {
 				dup = new(DuplicateError)
 				dup.Quorum, dup.Voters = p.to.Quorum()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"testing"
 	"time"
@@ -176,12 +175,12 @@ func TestStateWithIDs(t *testing.T) {
 		b := stateWithIDs(attached).encode()
 		got, err := decodeState(b, defaultLimits)
 		must(t, err)
-		offset, ok := got.ids.find(wire.IDOf("7"), math.MinInt64)
+		offset, _, ok := got.ids.find(wire.IDOf("7"))
 		if b[0] != 5 || !bytes.Equal(got.encode(), b) || !ok || offset != 121 || got.ids.len() != 20 || !bytes.Equal(got.attached, attached) {
 			t.Fatalf("version %d, %d ids, offset %d", b[0], got.ids.len(), offset)
 		}
 		for range 200 {
-			got.ids.advance(1e9, 0)
+			got.ids.advance(1e9, nil)
 		}
 		if b := got.encode(); b[0] > attachedVersion {
 			t.Fatalf("version %d without ids", b[0])

@@ -11,9 +11,10 @@ import (
 
 // Retention says which records a partition keeps. A zero field sets no limit. Records that exceed any limit may be deleted.
 type Retention struct {
-	Bytes   int64     // size of the log without bookkeeping
-	Records uint64    // records in the partition
-	Since   time.Time // records with an older time may be deleted
+	Bytes   int64         // size of the log without bookkeeping
+	Records uint64        // records in the partition
+	Since   time.Time     // records with an older time may be deleted
+	Age     time.Duration // records that are older by AgedBelow may be deleted, whatever their time is
 }
 
 // Retain moves the log start as far as the policy allows, and returns the new log start. It works only
@@ -52,7 +53,8 @@ func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 	if policy.Bytes > 0 && p.cfg.Log.Bounds().Bytes > policy.Bytes {
 		p.CountBookkeeping()
 	}
-	return min(p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan), p.HighWatermark()), nil
+	aged, err := p.agedSegments(policy.Age)
+	return min(max(aged, p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan)), p.HighWatermark()), err
 }
 
 // DeleteBelow moves the log start to an offset, which must not be above the high watermark. It works only on the leader. Every replica that

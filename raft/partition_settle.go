@@ -16,7 +16,7 @@ const entrySnapshots = 3
 // Settle settles old entries (storage.Log.Settle), so that Rewrite may remove records from them. Only streams that keep the newest records
 // of each key call it. Unlike SettleBelow, it keeps the entries of the last segments.
 //
-// grace is how long the record of a deletion stays at least, by LastTime. If a replica was away for longer than half of that, it may have
+// grace is how long the record of a deletion stays at least, by Outlived. If a replica was away for longer than half of that, it may have
 // missed such a record, and would keep what was deleted. So it fetches all records again.
 //
 // Damaged entries can be repaired more easily before they are settled. So Settle first looks for damage, and calls damaged with it. If that

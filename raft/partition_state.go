@@ -24,12 +24,14 @@ import (
 //
 // Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an entry with a window.
 // So an older program can read the partition until these are used.
+// A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of version 3 to 6.
 // Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
 const (
 	stateVersion    = 3
 	attachedVersion = 4
 	idsVersion      = 5
 	windowVersion   = 6
+	agesVersion     = 7
 	stateFixedBytes = 1 + 8 + 8 + 8 + 8 + 8 + 4
 	minProducer     = 5 // bytes of a producer without ranges
 	minRange        = 4
@@ -44,6 +46,7 @@ type partitionState struct {
 	elapsed  int64          // sum of the times between entries, in ms, each limited to maxGap
 	table    *producerTable
 	ids      idWindow
+	ages     ageMarks
 	attached []byte // the state of the attachment; set only between encoding and decoding
 }
 
@@ -53,9 +56,9 @@ const maxGap = int64(time.Hour / time.Millisecond)
 
 // advance updates the times with that of an entry with records.
 func (s *partitionState) advance(ms int64) {
-	if s.time != 0 {
+	if s.time != 0 && (ms > s.time || !s.frozen()) {
 		s.elapsed += min(max(ms-s.time, 0), maxGap)
-		s.ids.advance(max(ms-s.time, 0), max(s.time, ms))
+		s.ids.advance(max(ms-s.time, 0), func(id *storedID) int64 { return max(s.time, ms) - id.time })
 	}
 	s.time = max(s.time, ms)
 }
@@ -98,6 +101,9 @@ func (s *partitionState) encode() []byte {
 		}
 		b = s.ids.append(b)
 	}
+	if len(s.ages.marks) > 0 {
+		b = append(s.ages.append([]byte{agesVersion}), b...)
+	}
 	return append(b, s.attached...)
 }
 
@@ -107,11 +113,20 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	if b == nil {
 		return s, nil
 	}
+	if len(b) > 0 && b[0] == agesVersion {
+		d := varints{b: b[1:]}
+		if err := s.ages.decode(&d); err != nil {
+			return nil, err
+		}
+		if b = d.b; len(b) == 0 || b[0] < stateVersion || b[0] > windowVersion {
+			return nil, malformed("partition state", "no state follows the age marks")
+		}
+	}
 	if len(b) < stateFixedBytes {
 		return nil, malformed("partition state", "%d bytes", len(b))
 	}
 	if b[0] < stateVersion-1 || b[0] > windowVersion {
-		return nil, &VersionError{What: "partition state", Version: b[0], Reads: windowVersion}
+		return nil, &VersionError{What: "partition state", Version: b[0], Reads: agesVersion}
 	}
 	s.logStart = storage.Offset(binary.LittleEndian.Uint64(b[1:]))
 	s.end = storage.Offset(binary.LittleEndian.Uint64(b[9:]))

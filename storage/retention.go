@@ -115,3 +115,16 @@ func (l *Log) ActiveSince() (ms int64, ok bool) {
 	}
 	return 0, false
 }
+
+// SealedBelow returns the end of the last sealed segment whose records are all below an offset; 0 if there is none.
+func (l *Log) SealedBelow(to Offset) (end Offset) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for _, s := range l.segments {
+		if !s.meta.sealed || s.meta.end.offset > to {
+			break
+		}
+		end = s.meta.end.offset
+	}
+	return end
+}

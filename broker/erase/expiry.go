@@ -91,12 +91,13 @@ func (x *Expiry) look(segment uint64, now int64) (gone []storage.Offset, known e
 	var read int64
 	known.next = never
 	err = x.part.Log().Look(segment, func(e storage.Entry) error {
+		stored := x.part.StoredAt(e.Base, e.Time, now)
 		err := raft.Records(e, func(o storage.Offset, r *wire.Record) {
 			ttl := r.TTL()
 			switch {
 			case ttl == 0:
-			case e.Time+ttl > now:
-				known.next = min(known.next, e.Time+ttl)
+			case stored+ttl > now:
+				known.next = min(known.next, stored+ttl)
 			default:
 				gone = append(gone, o)
 				if x.latest != nil {

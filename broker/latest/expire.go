@@ -19,7 +19,7 @@ func (k *Keeper) Expire(r *wire.Record, at storage.Offset) {
 }
 
 // expired reports whether the record in run has expired at a time in Unix milliseconds. now is 0 if no record of the partition can expire.
-func expired(run *wire.Run, now int64) bool {
+func (k *Keeper) expired(run *wire.Run, now int64) bool {
 	if now == 0 {
 		return false
 	}
@@ -33,5 +33,5 @@ func expired(run *wire.Run, now int64) bool {
 	}
 	var r wire.Record
 	it := b.Iterate(raw)
-	return it.Next(&r) && r.Expired(int64(run.Time), now)
+	return it.Next(&r) && r.Expired(k.part.StoredAt(storage.Offset(run.Base), int64(run.Time), now), now)
 }

@@ -47,7 +47,7 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 		if run == nil { // retention has removed it, or it went with a deletion
 			break
 		}
-		if expired(run, now) {
+		if k.expired(run, now) {
 			if i == 0 { // the key has no value any more
 				return nil, 0, nil
 			}
@@ -123,7 +123,7 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 	now := k.cfg.Now()
 	for _, p := range places[:min(n, len(places))] {
 		run := k.cfg.Cache.get(cached{k, p.offset()})
-		if run == nil || p.offset() < k.part.LogStart() || expired(run, now) {
+		if run == nil || p.offset() < k.part.LogStart() || k.expired(run, now) {
 			return nil, false
 		}
 		runs = append(runs, run)

@@ -25,6 +25,8 @@ type Config struct {
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
 	// Default: none can.
 	Now func() int64
+	// ClockDoubt reports whether the clock may be wrong. No tombstone is removed for its age then. Default: never.
+	ClockDoubt func() bool
 	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one, so the caller
 	// removes the records that it has replaced too. Default: none does.
 	Removed func(storage.Offset) bool
@@ -49,6 +51,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Grace == 0 {
 		c.Grace = 24 * time.Hour
+	}
+	if c.ClockDoubt == nil {
+		c.ClockDoubt = func() bool { return false }
 	}
 	if c.Now == nil {
 		c.Now = func() int64 { return 0 }

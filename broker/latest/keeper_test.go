@@ -325,3 +325,21 @@ func BenchmarkGet(b *testing.B) {
 		})
 	}
 }
+
+// A record with a time a year ahead does not end the grace time of earlier tombstones.
+func TestTombstonesStayAfterWrongTime(t *testing.T) {
+	doubt := true
+	w := newWorld(t, Config{Grace: time.Hour, ClockDoubt: func() bool { return doubt }})
+	w.put(false, "key", "")
+	for _, years := range []int{0, 1, -1} {
+		w.now, doubt = w.now.AddDate(years, 0, 0), years > 0
+		for range 20 {
+			w.put(false, "other", string(bytes.Repeat([]byte{'v'}, 10_000)))
+		}
+		_, err := w.keeper.Pass()
+		w.must(err)
+		if _, over, err := w.keeper.parts(w.keeper.dir); err != nil || over != 0 {
+			t.Fatalf("after a jump by %d years, the tombstones below %d may go: %v", years, over, err)
+		}
+	}
+}

@@ -21,6 +21,7 @@ type Listing struct {
 // lister reads records for List.
 type lister struct {
 	Listing
+	part       *raft.Partition
 	dir        *directory
 	from, high storage.Offset
 	now        int64  // as for Record.Expired; 0 if no record can expire
@@ -42,7 +43,7 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 	if err != nil {
 		return nil, from, high, err
 	}
-	l := &lister{Listing: what, dir: dir, from: max(from, k.part.LogStart()), high: high, now: k.cfg.Now()}
+	l := &lister{part: k.part, Listing: what, dir: dir, from: max(from, k.part.LogStart()), high: high, now: k.cfg.Now()}
 	r := k.part.Reader(l.from)
 	defer r.Close()
 	for read := 0; l.from < high && l.size < what.MaxBytes && read < listBytes; {
@@ -106,7 +107,7 @@ func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) erro
 			subject = rec.Subject
 		}
 		keep = at >= l.from && at < l.high && wire.Match(l.Filter, subject) && l.dir.newestBelow(digestOf(rec.Key, subject), at, l.high) &&
-			(l.now == 0 || !rec.Expired(e.Time, l.now))
+			(l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
 		return keep, !l.KeysOnly || marked(rec) // without its value, a marked record would delete the key
 	})
 	if len(out) > 0 {

@@ -81,9 +81,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err != nil {
 		return done, err
 	}
-	expired := k.part.LastTime() - k.cfg.Grace.Milliseconds()
 	dir.trim(k.part.LogStart())
-	parts, over, err := k.parts(dir, expired)
+	parts, over, err := k.parts(dir)
 	if err != nil {
 		return done, err
 	}
@@ -133,8 +132,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 }
 
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
-// record from the time expired on.
-func (k *Keeper) parts(dir *directory, expired int64) (parts []part, over storage.Offset, err error) {
+// record within the grace time.
+func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
 		if errors.Is(err, storage.ErrNotFound) {
@@ -144,7 +143,7 @@ func (k *Keeper) parts(dir *directory, expired int64) (parts []part, over storag
 			return nil, 0, err
 		}
 		parts = append(parts, part{SettledSegment: s, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
-		if s.LastRecord < expired && (len(parts) == 1 || over == s.Base) {
+		if (len(parts) == 1 || over == s.Base) && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, k.cfg.Grace) {
 			over = s.End
 		}
 	}

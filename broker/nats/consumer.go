@@ -281,7 +281,7 @@ func (k *consumer) next(now time.Time) (r *record, m message) {
 			k.ledger.Pass(o.Offset, lost)
 		default:
 			m = k.offer(r, o)
-			at := k.pace.Earliest(k.config, r.offset, r.time, m.size())
+			at := k.pace.Earliest(k.config, r.offset, k.storedAt(r), m.size())
 			if !at.After(now) {
 				return r, m
 			}
@@ -336,10 +336,18 @@ func (k *consumer) read(offset uint64) (*record, error) {
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
-	if erases && r.ttl > 0 && r.time.UnixMilli()+r.ttl <= erasing.ExpiryTime() { // the log says what is left of it
+	if erases && r.ttl > 0 && k.storedAt(r).UnixMilli()+r.ttl <= erasing.ExpiryTime() { // the log says what is left of it
 		return k.single(offset)
 	}
 	return r, nil
+}
+
+// storedAt returns when the age of a record begins.
+func (k *consumer) storedAt(r *record) time.Time {
+	if r.ttl == 0 && k.config.Replay != "original" { // nothing depends on it, so the clock is not read
+		return r.time
+	}
+	return time.UnixMilli(k.stream.held.StoredAt(r.offset, r.time.UnixMilli()))
 }
 
 // farAhead is how many records the reader passes rather than looking for a place in the log.

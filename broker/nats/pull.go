@@ -184,7 +184,7 @@ func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
 		return false
 	}
 	k.ledger.Hand(r.offset, now) // if the message is lost on its way, it comes again
-	k.pace.Sent(k.config, r.time, m.size(), now)
+	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)
 	k.used = now
 	return true
 }

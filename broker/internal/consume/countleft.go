@@ -154,7 +154,7 @@ func (c *leftCounter) count(r consumers.Range) (n, until uint64) {
 func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
 	if len(ranges) > 0 && ranges[0].Start < uint64(c.part.Raft.LocalStart()) { // a count does not read the object store
 		if chunk := c.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
-			return chunk.Time
+			return c.part.StoredAt(uint64(chunk.End-1), chunk.Time)
 		}
 	}
 	found := false
@@ -175,7 +175,7 @@ func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
 func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
 	return c.runs(r, chunk, func(run replica.Run, within consumers.Range) bool {
 		n, err := c.inRun(run, within)
-		return err == nil && visit(int64(run.Time), n)
+		return err == nil && visit(c.part.StoredAt(run.Base, int64(run.Time)), n)
 	})
 }
 

@@ -70,7 +70,7 @@ func (s *State) passDelayed(c *leftCounter, now, skew int64) (delay int64) {
 	end := uint64(0)
 	c.each(s.left, func(_ string, rec *replica.Record) bool {
 		delay = rec.Delay()
-		switch due := rec.Stored + delay + skew; {
+		switch due := c.part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
 		case keys[string(rec.Key)]:
 			d.Records++
 		case delay == 0 || due <= now:

@@ -67,6 +67,7 @@ var pumps = sync.Pool{New: func() any { return new(pump) }}
 
 // pump reads records for a queue. It has the buffers that this needs.
 type pump struct {
+	part    *replica.Partition
 	reader  *replica.Reader
 	filters []string // of the consumer
 	skew    int64    // see Consumers.skew
@@ -86,8 +87,8 @@ type found struct {
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
-	p.reader, p.skew = a.part.Reader(0), a.consumers.skew()
-	defer func() { p.reader.Close(); p.reader = nil }()
+	p.part, p.reader, p.skew = a.part, a.part.Reader(0), a.consumers.skew()
+	defer func() { p.reader.Close(); p.part, p.reader = nil, nil }()
 	for range pumpRounds {
 		a.mu.Lock()
 		from, ok := p.nextLocked(g)
@@ -204,7 +205,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 		}
 		one := found{offset: offset, key: key, delay: rec.Delay()}
 		if one.delay > 0 {
-			one.due, p.delays = int64(stored)+one.delay+p.skew, true
+			one.due, p.delays = p.part.StoredAt(offset, int64(stored))+one.delay+p.skew, true
 		}
 		p.records, p.bytes = append(p.records, one), p.bytes+len(rec.Key)+len(rec.Value)
 	}

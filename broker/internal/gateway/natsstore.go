@@ -18,6 +18,14 @@ var _ held.Store = natsLog{}
 // Now implements held.Store.
 func (l natsLog) Now() (now time.Time, trusted bool) { return l.gateways.engine.Keeper().Now() }
 
+// StoredAt implements held.Store.
+func (l natsLog) StoredAt(offset uint64, stamp, now int64) int64 {
+	return l.p.StoredBy(offset, stamp, now)
+}
+
+// AgedBelow implements held.Store.
+func (l natsLog) AgedBelow(age time.Duration) uint64 { return l.p.AgedBelow(age) }
+
 // FollowRemovals implements held.Store.
 func (l natsLog) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	return l.p.FollowRemovals(tell)

@@ -41,13 +41,15 @@ func ParseTTL(text string) (ttl time.Duration, ok bool) {
 
 // expiry has the records with a time to live.
 type expiry struct {
+	now       int64 // the clock at the last Look, Unix ms
 	deadlines deadlines
 	unmarked  map[string]struct{} // subjects whose last record has expired
 }
 
 type deadline struct {
-	ms     int64
-	offset uint64
+	ms         int64 // what expiresAt returned last
+	offset     uint64
+	stamp, ttl int64
 }
 
 // deadlines is a heap, with the earliest first. Its records may be gone.
@@ -64,7 +66,7 @@ func (d *deadlines) Pop() (last any) {
 	return last
 }
 
-func (e *expiry) size() int64 { return int64(16*len(e.deadlines) + index.SubjectBytes*len(e.unmarked)) }
+func (e *expiry) size() int64 { return int64(32*len(e.deadlines) + index.SubjectBytes*len(e.unmarked)) }
 
 // expect notes when the record expires that the index has just got.
 func (s *Stream) expect(r *Rules, rec *Record, subject *index.Subject, h *headers) {
@@ -90,9 +92,30 @@ func (s *Stream) expect(r *Rules, rec *Record, subject *index.Subject, h *header
 	if ms == 0 {
 		return
 	}
-	heap.Push(&e.deadlines, deadline{rec.Stored + ms, rec.Offset})
+	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ms}
+	d.ms = s.expiresAt(d)
+	heap.Push(&e.deadlines, d)
 	if uint64(len(e.deadlines)) > 2*s.Index.Seen+1024 {
 		e.deadlines = slices.DeleteFunc(e.deadlines, func(d deadline) bool { return s.Index.At(d.offset) == 0 })
+		heap.Init(&e.deadlines)
+	}
+}
+
+// expiresAt returns when a record expires, in Unix ms. The result changes if the record's stamp is in the future.
+func (s *Stream) expiresAt(d deadline) int64 {
+	return s.storedBy(d.offset, d.stamp, s.expiry.now) + d.ttl
+}
+
+// setClock notes the time of a Look. If the clock was set back, it calculates the deadlines again.
+func (s *Stream) setClock(now int64) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	e := &s.expiry
+	back := now < e.now
+	if e.now = now; back {
+		for i, d := range e.deadlines {
+			e.deadlines[i].ms = s.expiresAt(d)
+		}
 		heap.Init(&e.deadlines)
 	}
 }
@@ -100,7 +123,10 @@ func (s *Stream) expect(r *Rules, rec *Record, subject *index.Subject, h *header
 // expire drops the records whose time to live is over at a time in Unix ms.
 func (s *Stream) expire(r *Rules, now int64) {
 	for d := &s.expiry.deadlines; len(*d) > 0 && (*d)[0].ms <= now; {
-		if at := heap.Pop(d).(deadline).offset; s.Index.At(at) != 0 {
+		if ms := s.expiresAt((*d)[0]); ms > now {
+			(*d)[0].ms = ms
+			heap.Fix(d, 0)
+		} else if at := heap.Pop(d).(deadline).offset; s.Index.At(at) != 0 {
 			s.needMarker(r, at)
 			s.drop(at)
 		}
@@ -143,7 +169,7 @@ func (s *Stream) nextExpiry(r *Rules) (ms int64) {
 	s.Mu.Unlock()
 	if r.Markers > 0 && r.limits.MaxAge > 0 {
 		_, _ = s.log.At(oldest, func(rec *Record) { // after an error, the next call of Tend is in time
-			if aged := rec.Stored + r.limits.MaxAge.Milliseconds() + 1; ms == 0 || aged < ms {
+			if aged := s.StoredAt(rec.Offset, rec.Stored) + r.limits.MaxAge.Milliseconds() + 1; ms == 0 || aged < ms {
 				ms = aged
 			}
 		})

@@ -28,6 +28,9 @@ type Log interface {
 type Store interface {
 	// Now returns the time of the node, and whether anything may be deleted by that clock.
 	Now() (now time.Time, trusted bool)
+	// StoredAt and AgedBelow are those of raft.Partition. They say how old records are.
+	StoredAt(offset uint64, stamp, now int64) int64
+	AgedBelow(age time.Duration) uint64
 	// Erasures returns a number that rises when records may have gone of which FollowRemovals has not told.
 	Erasures() uint64
 	// FollowRemovals has tell called with the records that are removed, until stop. tell must not block.

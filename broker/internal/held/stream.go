@@ -96,11 +96,27 @@ func (s *Stream) now() (now time.Time, trusted bool) {
 	return s.store.Now()
 }
 
+// StoredAt returns when the age of a record begins, in Unix ms. stamp is Record.Stored.
+func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
+	now, _ := s.now()
+	return s.storedBy(offset, stamp, now.UnixMilli())
+}
+
+func (s *Stream) storedBy(offset uint64, stamp, now int64) int64 {
+	if s.store == nil {
+		return stamp
+	}
+	return s.store.StoredAt(offset, stamp, now)
+}
+
 // bounds returns the offsets of the log's first record, of the first one that is not too old, and after the last one.
 func (s *Stream) bounds(r *Rules, now time.Time) (start, young, end uint64, err error) {
 	start, end, _ = s.log.Bounds()
 	if r.limits.MaxAge > 0 {
 		young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
+		if s.store != nil {
+			young = max(young, s.store.AgedBelow(r.limits.MaxAge))
+		}
 	}
 	return start, max(start, min(young, end)), end, err
 }
@@ -136,6 +152,7 @@ func (s *Stream) Look(f func(*index.Index)) error {
 		return err
 	}
 	s.begin(r, start, young, end)
+	s.setClock(now.UnixMilli())
 	defer s.reader.Leave() // an erasure waits for every reader of the file
 	if err = s.forgetErased(); err == nil {
 		err = s.read(r, end)
@@ -232,7 +249,7 @@ func (s *Stream) read(r *Rules, end uint64) error {
 // add adds a record, and drops what the rules drop then.
 func (s *Stream) add(r *Rules, rec *Record) {
 	x := s.Index
-	s.expire(r, rec.Stored)
+	s.expire(r, min(s.storedBy(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
 	s.lastTime = rec.Stored
 	h := headersOf(rec)
 	if r.stream.KeepLatest > 0 && len(rec.Key) > 0 && !s.keyed {

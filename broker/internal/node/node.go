@@ -148,6 +148,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n.keeping.Go(n.Keeper.WatchTraffic)
 	n.keeping.Go(n.Manager.Foretell)
 	n.keeping.Go(n.Manager.KeepHistory)
+	n.keeping.Go(n.Keeper.MarkAges)
 	n.keeping.Go(n.Keeper.KeepLatest)
 	n.keeping.Go(n.Keeper.BoundBookkeeping)
 	n.keeping.Go(n.Keeper.SweepErasures)

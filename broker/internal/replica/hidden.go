@@ -17,14 +17,15 @@ import (
 //
 // The zero view shows all records. A view is not safe for concurrent use.
 type view struct {
-	now      int64          // Unix ms; 0: no record can expire
-	deleting bool           // expired records become deletions
-	erased   *erase.Matcher // nil: no erasure is unfinished
+	part     *raft.Partition // needed with now
+	now      int64           // Unix ms; 0: no record can expire
+	deleting bool            // expired records become deletions
+	erased   *erase.Matcher  // nil: no erasure is unfinished
 }
 
 // viewFrom returns the present view of the records from an offset on.
 func (p *Partition) viewFrom(offset uint64) view {
-	v := view{now: p.ExpiryTime(), deleting: p.Latest != nil}
+	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest != nil}
 	if offset < p.Erasures.end.Load() {
 		v.erased = p.Erasures.matcher()
 	}
@@ -116,8 +117,11 @@ type viewBuffers struct{ raw, left []byte }
 
 var viewPool = sync.Pool{New: func() any { return new(viewBuffers) }}
 
-// batch returns what readers get of a batch that the node received at the time stored; nothing if no record is left.
+// batch returns what readers get of a batch whose entry has the time stored; nothing if no record is left.
 func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
+	if v.now != 0 {
+		stored = v.part.StoredAt(storage.Offset(base), stored, v.now)
+	}
 	room := viewPool.Get().(*viewBuffers)
 	defer viewPool.Put(room)
 	raw, err := b.Raw(room.raw)

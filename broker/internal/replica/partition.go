@@ -146,8 +146,9 @@ func (p *Partition) LagOf(follower raft.ServerID) uint64 {
 	return 0
 }
 
-// Resolve returns the offset for a starting point. It may read the disk.
-func (p *Partition) Resolve(start wire.Start) (uint64, error) {
+// ResolveByStamp is Resolve by the stored times that readers see, also if these are in the future. Erasures use it, so
+// that they do not depend on this node's clock.
+func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
 	high, first := p.High(), p.Start()
 	switch start.From {
 	case wire.FromLast:

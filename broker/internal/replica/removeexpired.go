@@ -84,6 +84,7 @@ func (rs *Replicas) expireBefore(p *Partition, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	old = max(old, p.Raft.AgedBelow(expiryDelay))
 	if _, err := p.Raft.SettleBelow(min(old, p.Raft.HighWatermark()), false); err != nil { // if it is not settled yet, the next call removes its records
 		return err
 	}

@@ -90,7 +90,7 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 		return out, st.SealedError("loses no records")
 	}
 	if r.Before != nil {
-		if out.Below, err = p.Resolve(*r.Before); err != nil {
+		if out.Below, err = p.ResolveByStamp(*r.Before); err != nil {
 			return out, err
 		}
 	}

@@ -59,7 +59,7 @@ func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 		keep = sizeLimits(r)
 	}
 	if !now.IsZero() && r.MaxAge > 0 && (rules.Markers == 0 || !rules.Tended()) { // otherwise the markers come first
-		keep.Since = now.Add(-r.MaxAge)
+		keep.Since, keep.Age = now.Add(-r.MaxAge), r.MaxAge
 	}
 	return keep
 }
@@ -104,7 +104,8 @@ func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
 	for _, c := range state.Chunks {
 		left -= c.Bytes
 		records := uint64(p.Raft.HighWatermark() - c.End)
-		if !(keep.Bytes > 0 && left >= keep.Bytes || keep.Records > 0 && records >= keep.Records || !keep.Since.IsZero() && c.Time < keep.Since.UnixMilli()) {
+		old := !keep.Since.IsZero() && p.Raft.StoredAt(c.End-1, c.Time, now.UnixMilli()) < keep.Since.UnixMilli()
+		if !(keep.Bytes > 0 && left >= keep.Bytes || keep.Records > 0 && records >= keep.Records || old) {
 			break
 		}
 		to = c.End

@@ -89,7 +89,7 @@ func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up boo
 	}
 	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
-		old.Since = kp.Config().Clock().Add(-st.Tiering.Age())
+		old.Since, old.Age = kp.Config().Clock().Add(-st.Tiering.Age()), st.Tiering.Age()
 	}
 	to, err := p.Raft.Exceeds(old)
 	if err != nil {

@@ -1,0 +1,40 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// StoredAt is raft.Partition.StoredAt by the clock of this node.
+func (p *Partition) StoredAt(offset uint64, stamp int64) int64 {
+	return p.StoredBy(offset, stamp, p.replicas.Config().Clock().UnixMilli())
+}
+
+// StoredBy is StoredAt for a caller that has read the clock.
+func (p *Partition) StoredBy(offset uint64, stamp, now int64) int64 {
+	return p.Raft.StoredAt(storage.Offset(offset), stamp, now)
+}
+
+// AgedBelow is raft.Partition.AgedBelow.
+func (p *Partition) AgedBelow(age time.Duration) uint64 { return uint64(p.Raft.AgedBelow(age)) }
+
+// Resolve returns the offset for a starting point. If a time in the past leads to records whose stamps are in the
+// future, their age decides. It may read the disk.
+func (p *Partition) Resolve(start wire.Start) (uint64, error) {
+	at, err := p.ResolveByStamp(start)
+	if err != nil || start.From != wire.FromTime {
+		return at, err
+	}
+	now := p.replicas.Config().Clock()
+	ms := uint64(max(now.UnixMilli(), 0))
+	aged := p.AgedBelow(now.Sub(time.UnixMilli(int64(start.Value))))
+	if start.Value > ms || aged <= at {
+		return at, nil
+	}
+	if future, err := p.findTime(ms + 1); err != nil || future > at {
+		return at, err
+	}
+	return aged, nil
+}

@@ -1,0 +1,38 @@
+package upkeep_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Records that have a time a year ahead move to the object store and are deleted by their real age.
+func TestAgeLimitsAfterWrongTime(t *testing.T) {
+	t.Parallel()
+	var clock WrongClock
+	n := StartNode(t, t.TempDir(), clock.Use, Tiers(t.TempDir()), func(c *base.Config) { c.ClockSettle = time.Millisecond })
+	short := wire.Retention{MaxAge: time.Second}
+	local := CreateOn(t, n, cluster.StreamSpec{Name: "local", Retention: short})
+	kept := CreateOn(t, n, cluster.StreamSpec{Name: "kept", Retention: wire.Retention{MaxAge: time.Hour}})
+	tiered := CreateOn(t, n, cluster.StreamSpec{Name: "tiered", Tiering: &cluster.Tiering{After: 1000}})
+	publish := func() {
+		for _, st := range []*cluster.Stream{kept, local, tiered} {
+			Publish(t, n, st, Message{Subject: st.Name})
+		}
+	}
+	clock.YearAhead(publish)
+	publish()
+	Eventually(t, "the local records are deleted", func() bool { return ReplicaOn(t, n, local).Start() == 2 })
+	Eventually(t, "the records are in the object store", func() bool { return ReplicaOn(t, n, tiered).Tier.State().End == 2 })
+	if _, err := n.Catalog.UpdateStream(t.Context(), tiered.Name, cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: 1100 * time.Millisecond}}); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the tiered records are deleted", func() bool { return ReplicaOn(t, n, tiered).Start() == 2 })
+	if got := FetchAll(t, n, kept); len(got) != 2 {
+		t.Errorf("%d young records are left", len(got))
+	}
+}

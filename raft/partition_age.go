@@ -1,0 +1,182 @@
+package raft
+
+import (
+	"context"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// The times of a partition never decrease. After one entry from a clock that was ahead, all later entries get that
+// time too, and it says nothing about their age. A node cannot tell this from its own clock being behind, so it must
+// not replace these times by its clock.
+//
+// Instead, the partition runs a stopwatch. The leader commits age marks: "the records below this offset existed at
+// this reading". Between marks, each replica advances the stopwatch by its monotonic clock. No wall clock moves it, so
+// it never shows more time than has passed. It shows less after a restart, which continues from the last mark.
+
+// AgeInterval is how often the owner of a partition calls MarkAge.
+const AgeInterval = 250 * time.Millisecond
+
+const (
+	// aheadAfter is how far the time of a partition may be ahead of the leader's clock before records get marks.
+	aheadAfter = time.Second
+	// markShare spaces the marks of an idle partition: the next one is due after this share of the age of the newest
+	// marked record. A restart loses at most that much, and a year takes about 500 marks.
+	markShare = 32
+)
+
+// stopwatch is the age marks of a replica, with the moment of their last reading. It never changes.
+type stopwatch struct {
+	ageMarks
+	read  time.Time // when the stopwatch showed ageMarks.reading, or later
+	began time.Time // when this replica got its first mark since it started
+}
+
+// readingAt returns what the stopwatch shows at a moment, in ms.
+func (w *stopwatch) readingAt(t time.Time) int64 {
+	return w.reading + max(t.Sub(w.read).Milliseconds(), 0)
+}
+
+// aging is what a Partition needs for the ages of its records.
+type aging struct {
+	watch    atomic.Pointer[stopwatch]    // nil: the partition has no marks
+	proposed atomic.Pointer[proposedMark] // nil: no mark of this node is in flight
+}
+
+type proposedMark struct {
+	ageMark
+	read time.Time
+}
+
+// StoredAt returns when the age of a record begins, by a clock that shows now. Delays, TTLs and age limits all count
+// from there. stamp is the time of the record's entry, and is the result unless it is too late to be true. All times
+// are Unix ms.
+//
+// For such a stamp a later call may return a later time, so ask again when a deadline comes. It never blocks.
+func (p *Partition) StoredAt(offset storage.Offset, stamp, now int64) int64 {
+	if w := p.aging.watch.Load(); w != nil {
+		if age, marked := w.age(offset, w.readingAt(time.Now())); marked {
+			return min(stamp, now-age)
+		}
+	}
+	return min(stamp, now+AgeInterval.Milliseconds()) // when the next mark is due
+}
+
+// AgedBelow returns the offset below which StoredAt finds all records older than age, whatever their stamps are.
+func (p *Partition) AgedBelow(age time.Duration) storage.Offset {
+	w := p.aging.watch.Load()
+	if w == nil {
+		return 0
+	}
+	reading := w.readingAt(time.Now())
+	young := sort.Search(len(w.marks), func(i int) bool {
+		_, has := coarsen(w.marks[i].at, reading)
+		return has <= age.Milliseconds()
+	})
+	if young == 0 {
+		return 0
+	}
+	return w.marks[young-1].end
+}
+
+// agedSegments returns the end of the segments below AgedBelow; 0 if age is 0. As rollBefore does, it first seals the
+// active segment if that begins with such a record.
+func (p *Partition) agedSegments(age time.Duration) (storage.Offset, error) {
+	aged, log := p.AgedBelow(age), p.cfg.Log
+	if age <= 0 || aged <= p.LocalStart() {
+		return 0, nil
+	}
+	if log.SealedBelow(log.Bounds().End) < aged {
+		if err := p.roll(); err != nil {
+			return 0, err
+		}
+	}
+	return log.SealedBelow(aged), nil
+}
+
+// Outlived reports whether the last record was stored more than d after the one with this offset and stamp.
+func (p *Partition) Outlived(offset storage.Offset, stamp int64, d time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := p.cfg.Clock().UnixMilli()
+	return p.StoredAt(offset, stamp, now) < p.StoredAt(p.state.end-1, p.state.time, now)-d.Milliseconds()
+}
+
+// MarkAge proposes an age mark if this node leads, one is due by its clock now, and allowed agrees. Older programs
+// cannot read marks. MarkAge does not wait for the commit. If that fails, a later call proposes another mark.
+func (p *Partition) MarkAge(now time.Time, allowed func() bool) {
+	m := p.dueMark(now)
+	if m == nil || !allowed() || !p.aging.proposed.CompareAndSwap(nil, m) {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed {
+		p.background.Go(func() {
+			defer p.aging.proposed.Store(nil)
+			_, _ = p.group.Propose(context.Background(), encodeAgeMark(m.ageMark)).Wait()
+		})
+	}
+}
+
+// dueMark returns the mark that the leader has to propose, or nil.
+func (p *Partition) dueMark(now time.Time) *proposedMark {
+	start := p.LogStart()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last := p.state.ages.last()
+	unmarked := p.state.end > max(last.end, start) && p.state.time > now.Add(aheadAfter).UnixMilli()
+	if p.term == 0 || !unmarked && last.end <= start {
+		return nil
+	}
+	m, w := &proposedMark{ageMark{end: last.end}, time.Now()}, p.aging.watch.Load()
+	if w != nil {
+		m.at = w.readingAt(m.read)
+	}
+	if unmarked {
+		m.end = p.state.end
+		return m
+	}
+	// The uptime limits the pause too. Otherwise the stopwatch of a node that restarts every day would stand still.
+	if pause := min((m.at-last.at)/markShare, max(w.read.Sub(w.began), time.Minute).Milliseconds()); m.at-w.reading <= pause {
+		return nil
+	}
+	return m
+}
+
+// applyAgeMark applies a committed mark. The FSM goroutine calls it.
+func (p *Partition) applyAgeMark(m ageMark) {
+	read := time.Now()
+	if own := p.aging.proposed.Load(); own != nil && own.ageMark == m && m.at >= p.state.ages.reading {
+		read = own.read // otherwise the stopwatch would lose the duration of each commit
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.state.mark(m)
+	p.setStopwatchLocked(read)
+}
+
+// setStopwatchLocked publishes the marks of the state.
+func (p *Partition) setStopwatchLocked(read time.Time) {
+	if len(p.state.ages.marks) == 0 {
+		p.aging.watch.Store(nil)
+		return
+	}
+	w := &stopwatch{p.state.ages, read, read}
+	if before := p.aging.watch.Load(); before != nil {
+		w.began = before.began
+	}
+	p.aging.watch.Store(w)
+}
+
+// knownSince implements recordMachine.
+func (m partitionMachine) knownSince(grace time.Duration) int64 {
+	since := m.LastTime() - grace.Milliseconds()/2
+	if w := m.aging.watch.Load(); w != nil { // the time of a marked record does not say how far a replica is behind
+		return max(since, w.stamp+1)
+	}
+	return since
+}

@@ -1,0 +1,141 @@
+package raft
+
+import (
+	"encoding/binary"
+	"sort"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// ageMark says that the records below end existed when the stopwatch (partition_age.go) showed at, in ms.
+type ageMark struct {
+	end storage.Offset
+	at  int64
+}
+
+// ageMarks is the replicated part of the stopwatch.
+type ageMarks struct {
+	marks   []ageMark // both fields ascend; readers share the slice, so it is replaced and never changed
+	reading int64     // of the last mark that was applied, also if that covered no new record
+	stamp   int64     // no marked record has a later time
+}
+
+// These limits are part of the state machine.
+const (
+	// agePrecision bounds the state: an age may be too low by this share of it. A year takes about 2,500 marks.
+	agePrecision = 128
+	// maxReading is 35,000 years. Nothing overflows below it.
+	maxReading = 1 << 50
+)
+
+// coarsen rounds the reading of a mark up, the further the older it is, and returns its age. The age pauses before each
+// step instead of falling, so a record that has expired stays expired.
+func coarsen(at, reading int64) (rounded, age int64) {
+	for step := int64(2); ; step *= 2 {
+		next := (at + step - 1) &^ (step - 1)
+		if reading-next < step*agePrecision {
+			return at, min(reading-at, step*agePrecision)
+		}
+		at = next
+	}
+}
+
+// last returns the mark of the newest records; zero if there is none.
+func (a *ageMarks) last() ageMark {
+	if len(a.marks) == 0 {
+		return ageMark{}
+	}
+	return a.marks[len(a.marks)-1]
+}
+
+// age returns how old a record is at least at a reading, in ms.
+func (a *ageMarks) age(offset storage.Offset, reading int64) (ms int64, marked bool) {
+	if offset >= a.last().end {
+		return 0, false
+	}
+	i := sort.Search(len(a.marks), func(i int) bool { return a.marks[i].end > offset })
+	_, ms = coarsen(a.marks[i].at, reading)
+	return ms, true
+}
+
+// cover adds a mark at the current reading, and merges the marks that coarsen makes equal.
+func (a *ageMarks) cover(end storage.Offset) {
+	kept := make([]ageMark, 0, len(a.marks)+1)
+	add := func(m ageMark) {
+		if m.at, _ = coarsen(m.at, a.reading); len(kept) > 0 && kept[len(kept)-1].at == m.at {
+			kept = kept[:len(kept)-1]
+		}
+		kept = append(kept, m)
+	}
+	for _, m := range a.marks {
+		add(m)
+	}
+	add(ageMark{end, a.reading})
+	a.marks = kept
+}
+
+// frozen reports whether the time of the partition has not moved since records were last marked.
+func (s *partitionState) frozen() bool { return len(s.ages.marks) > 0 && s.ages.stamp == s.time }
+
+// mark applies an age mark. While the time is frozen, marks do for producers and ids what advance does otherwise.
+func (s *partitionState) mark(m ageMark) {
+	a := &s.ages
+	a.reading = max(a.reading, m.at)
+	if m.end = min(m.end, s.end); m.end <= a.last().end {
+		return
+	}
+	if gap := a.reading - a.last().at; s.frozen() {
+		s.elapsed += min(gap, maxGap)
+		s.ids.advance(gap, func(id *storedID) int64 {
+			age, _ := a.age(id.offset, a.reading)
+			return age
+		})
+	}
+	a.cover(m.end)
+	a.stamp = s.time
+}
+
+// encodeAgeMark encodes the entry of a mark.
+func encodeAgeMark(m ageMark) []byte {
+	b := make([]byte, entryHeaderBytes, ageMarkBytes)
+	(&entryHeader{kind: kindAgeMark}).put(b)
+	return appendUint64s(b, uint64(m.end), uint64(m.at))
+}
+
+func ageMarkOf(payload []byte) ageMark {
+	b := payload[entryHeaderBytes:]
+	return ageMark{storage.Offset(binary.LittleEndian.Uint64(b)), int64(binary.LittleEndian.Uint64(b[8:]))}
+}
+
+// append encodes the marks as varints: Stamp (zig-zag) | Reading | how many there are | and for each: End | At, both
+// minus those of the mark before.
+func (a *ageMarks) append(b []byte) []byte {
+	b = binary.AppendVarint(b, a.stamp)
+	b = binary.AppendUvarint(b, uint64(a.reading))
+	b = binary.AppendUvarint(b, uint64(len(a.marks)))
+	var before ageMark
+	for _, m := range a.marks {
+		b = binary.AppendUvarint(b, uint64(m.end-before.end))
+		b = binary.AppendUvarint(b, uint64(m.at-before.at))
+		before = m
+	}
+	return b
+}
+
+// decode decodes what append has written.
+func (a *ageMarks) decode(d *varints) error {
+	a.stamp, a.reading = d.signed(), int64(d.unsigned())
+	n := d.unsigned()
+	if d.bad || uint64(a.reading) > maxReading || n == 0 || n > uint64(len(d.b)/2) {
+		return malformed("partition state", "%d age marks up to %d ms in %d bytes", n, a.reading, len(d.b))
+	}
+	for range n {
+		before := a.last()
+		m := ageMark{before.end + storage.Offset(d.unsigned()), before.at + int64(d.unsigned())}
+		if d.bad || m.end <= before.end || m.at < before.at || m.at > a.reading {
+			return malformed("partition state", "an impossible age mark")
+		}
+		a.marks = append(a.marks, m)
+	}
+	return nil
+}
