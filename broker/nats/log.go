@@ -3,6 +3,7 @@ package nats
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/held"
@@ -100,8 +101,5 @@ type Replica struct {
 func sequence(offset uint64) uint64 { return offset + 1 }
 
 func timeOf(ms int64) time.Time {
-	if ms == 0 {
-		return time.Time{}
-	}
-	return time.UnixMilli(ms).UTC()
+	return time.UnixMilli(min(ms, math.MaxInt64/int64(time.Millisecond))).UTC() // clients count nanoseconds in 64 bits
 }

@@ -174,7 +174,10 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	if out.LastSeq = end; end == 0 {
 		return out, nil
 	}
-	out.FirstSeq, out.LastTime = sequence(first), timeOf(s.held.LastTime())
+	out.FirstSeq = sequence(first)
+	if last := s.held.LastTime(); last != 0 {
+		out.LastTime = timeOf(last)
+	}
 	if out.Messages == 0 {
 		return out, nil
 	}

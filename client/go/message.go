@@ -18,7 +18,7 @@ type Message struct {
 	Key     []byte    // chooses the partition, so records with the same key stay in order; empty: the subject chooses it
 	Value   []byte    // any bytes, or none
 	Headers []Header  // the broker keeps their order
-	Time    time.Time // the time of the record, stored in milliseconds; zero: now
+	Time    time.Time // the time of the record, in the years 1 to 9999, stored in milliseconds; zero: now
 
 	// ID says which message this is, however often it is published, and by whom. If the partition has a record with the same Subject and
 	// ID, it does not store another one, and the Ack has the offset of the first. So a program that was restarted can publish again what may
@@ -111,11 +111,12 @@ type Record struct {
 	own      []Header     // the headers of a clone
 }
 
-// Time returns the time that the publisher gave the record, in milliseconds.
-func (r Record) Time() time.Time { return time.UnixMilli(r.time) }
+// Time returns the time that the publisher gave the record, in milliseconds. For a time outside the years 1 to 9999,
+// it returns the nearest one within them.
+func (r Record) Time() time.Time { return time.UnixMilli(wire.ClampTime(r.time)) }
 
 // Stored returns the time when the broker received the record, in milliseconds.
-func (r Record) Stored() time.Time { return time.UnixMilli(r.stored) }
+func (r Record) Stored() time.Time { return time.UnixMilli(wire.ClampTime(r.stored)) }
 
 // StreamID returns the number of the stream. A later stream with the same name has another number.
 func (r Record) StreamID() uint64 { return r.streamID }
@@ -183,4 +184,16 @@ func (r Record) Clone() Record {
 	}
 	r.own, r.raw = own, nil
 	return r
+}
+
+// timeOr returns the time of the record in Unix ms, or now if it has none. It refuses a time that the node would
+// refuse, so that the other records of the batch do not fail with it.
+func (m *Message) timeOr(now int64) (int64, error) {
+	if m.Time.IsZero() {
+		return now, nil
+	}
+	if m.Time.Before(time.UnixMilli(wire.MinTime)) || !m.Time.Before(time.UnixMilli(wire.MaxTime+1)) { // UnixMilli may overflow
+		return 0, &Error{Code: wire.CodeMalformed, Message: "the time " + m.Time.UTC().Format(time.RFC3339Nano) + " is outside the years 1 to 9999"}
+	}
+	return m.Time.UnixMilli(), nil
 }

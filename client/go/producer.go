@@ -95,9 +95,10 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 		}
 		p.separateLocked(t)
 	}
-	ms := p.nowLocked()
-	if !m.Time.IsZero() {
-		ms = m.Time.UnixMilli()
+	ms, err := m.timeOr(p.nowLocked())
+	if err != nil {
+		p.mu.Unlock()
+		return err
 	}
 	headers := p.headersOf(m)
 	delayed, doubtful, err := p.checkDelayLocked(headers)

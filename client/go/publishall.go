@@ -130,12 +130,12 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done c
 	p.beginLocked(wire.MaxBatch)
 	b := p.open
 	for i := range messages {
-		m, ms := &messages[i], now
-		if !m.Time.IsZero() {
-			ms = m.Time.UnixMilli()
-		}
+		m, ms := &messages[i], int64(0)
 		headers := p.headersOf(m)
 		delayed, _, err := p.checkDelayLocked(headers)
+		if err == nil {
+			ms, err = m.timeOr(now)
+		}
 		if err == nil {
 			err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
 		}

@@ -391,5 +391,5 @@ func unixMilli(ms int64) string {
 	if ms == 0 {
 		return ""
 	}
-	return time.UnixMilli(ms).UTC().Format(timeLayout)
+	return time.UnixMilli(wire.ClampTime(ms)).UTC().Format(timeLayout)
 }

@@ -108,7 +108,7 @@ func (p *packer) add(r *kgo.Record) error {
 	}
 	record := kafkarecord.Record{Time: -1, Key: r.Key, Value: r.Value, Headers: p.headers}
 	if r.Attrs.TimestampType() >= 0 { // the oldest format has no times
-		record.Time = r.Timestamp.UnixMilli()
+		record.Time = millisOf(r.Timestamp)
 	}
 	for {
 		if p.count == 0 {
@@ -129,6 +129,13 @@ func (p *packer) add(r *kgo.Record) error {
 	}
 	p.open.Time, p.count = max(p.open.Time, uint64(at)), p.count+1
 	return nil
+}
+
+// millisOf returns the timestamp that Kafka has sent. franz-go multiplies it by 10^6 = 2^6 * 15625 in an int64, which
+// overflows after the year 2262. The inverse of 15625 modulo 2^64 undoes that for all timestamps of up to 58 bits.
+func millisOf(t time.Time) int64 {
+	const inverse = 0x790fb65668c26139
+	return int64(uint64(t.UnixNano())*inverse) >> 6
 }
 
 // beginsBatch reports whether one of Kafka's batches begins after the last record, and at or before this offset.

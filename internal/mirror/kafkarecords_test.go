@@ -33,3 +33,15 @@ func FuzzPacker(f *testing.F) {
 		}
 	})
 }
+
+func TestKafkaTimesDoNotOverflow(t *testing.T) {
+	for _, ms := range []int64{wire.MinTime, -1, 0, 1_700_000_000_000, wire.MaxTime, 1_700_000_000_000_000} {
+		p := packer{topic: "orders", now: 100}
+		if err := p.add(&kgo.Record{Timestamp: time.Unix(0, ms*1e6)}); err != nil { // as franz-go decodes it
+			t.Fatal(err)
+		}
+		if b, err := wire.ParseBatch(p.builder.Finish(0, false)); err != nil || b.BaseTime != ms {
+			t.Errorf("the time %d becomes %d: %v", ms, b.BaseTime, err)
+		}
+	}
+}

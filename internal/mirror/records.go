@@ -111,7 +111,8 @@ const checkedOffsets = 64
 func (c *copier) checkRecords(ctx context.Context) error {
 	last := offsets.Set{{Start: max(c.want.Start, c.at-min(c.at, checkedOffsets)), End: c.at}}
 	sumOf := func(r *wire.Record) [sha256.Size]byte {
-		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", r.Time, r.Key), r.Value...))
+		ms := time.Unix(0, r.Time*1e6).UnixMilli() // older versions have stored the time with this overflow; see millisOf
+		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", ms, r.Key), r.Value...))
 	}
 	ours := make(map[uint64][sha256.Size]byte)
 	if err := eachRecord(last, func(from, end uint64) ([]wire.Run, uint64, error) {

@@ -76,6 +76,7 @@ type Batch struct {
 	Bytes      []byte // the whole batch
 	records    []byte // the part after the header
 	headers    bool   // see Headers
+	badTime    int64  // a time that CheckTime refuses; 0 if Check has found none
 }
 
 // ParseBatch decodes the header of the batch at the start of b. Other bytes may follow
@@ -194,6 +195,9 @@ func (h *Batch) Check(raw []byte) error {
 			if err := checkTokens("subject", rec.Subject, false); err != nil {
 				return err
 			}
+		}
+		if rec.Time != ClampTime(rec.Time) {
+			h.badTime = rec.Time
 		}
 		if rec.headerCount > 0 {
 			h.headers = true

@@ -21,6 +21,7 @@ import (
 //
 //   - The stream is not sealed.
 //   - The stream captures the subject, and the client may publish it.
+//   - A new record has a time that every protocol can express. A copy of a stored record keeps its time.
 //   - A header that removes all older records needs the right to erase them.
 //   - A key of a key-value store needs the right to publish the store's subject.
 type gate struct {
@@ -65,6 +66,9 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 	}
 	if err != nil {
 		return nil, base.BadBatch(err)
+	}
+	if err := b.CheckTimes(); err != nil && g.caller != nil && !g.restores {
+		return nil, err
 	}
 	if b.Mixed() {
 		if err := g.allowAll(w, st, b.Iterate(raw)); err != nil {

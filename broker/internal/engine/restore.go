@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -126,6 +127,9 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	for rest := r.Runs; len(rest) > 0; {
 		var run wire.Run
 		if run, rest, err = wire.NextRun(rest); err != nil {
+			return 0, err
+		}
+		if err := wire.CheckTime(int64(min(run.Time, math.MaxInt64))); err != nil {
 			return 0, err
 		}
 		if st.Mirror != nil { // the clock of its source may have gone back, and the times of a partition must not

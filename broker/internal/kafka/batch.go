@@ -146,6 +146,9 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		if r.Time += p.baseTime; r.Time == noTime {
 			r.Time = now
 		}
+		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {
+			return nil, refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
+		}
 		if st.KeepLatest > 0 && len(r.Key) == 0 {
 			return nil, refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
 		}

@@ -310,3 +310,11 @@ func TestLeaderWithoutMajority(t *testing.T) {
 	wantCode(t, c.metadata("a").Topics[0].Partitions[0].ErrorCode, nil, kerr.LeaderNotAvailable, "")
 	c.ended()
 }
+
+func TestTimestampInMicrosecondsIsRefused(t *testing.T) {
+	t.Parallel()
+	c, b := dialRaw(t, loneNode(t)), batchOf(valued("a")...)
+	c.create("orders", 1)
+	b.FirstTimestamp = 1_700_000_000_000_000
+	c.refuses("orders", b, kerr.InvalidTimestamp, "outside the years 1 to 9999")
+}
