@@ -32,7 +32,7 @@ func consume(ctx context.Context, c *client.Client, h *history, leaveAfter int) 
 		}
 		h.process(string(r.Value))
 		if done = append(done, string(r.Value)); len(done) >= batch || r.Offset%10 == 0 {
-			switch err := in.Commit(ctx); {
+			switch err := in.CommitAll(ctx); {
 			case err == nil:
 				h.settle(done)
 			case !errors.Is(err, client.ErrNotHeld): // otherwise another member repeats some of them

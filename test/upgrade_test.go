@@ -69,7 +69,7 @@ func publishAndConsume(ctx context.Context, t *testing.T, c *client.Client, valu
 				t.Fatalf("got %q, %v; want %q", rec.Value, err, value)
 			}
 		}
-		if err := in.Commit(ctx); err == nil {
+		if err := in.CommitAll(ctx); err == nil {
 			return
 		} else if !errors.Is(err, client.ErrNotHeld) {
 			t.Fatal(err)

@@ -121,7 +121,7 @@ func (c *committer) run(ctx context.Context) {
 		}
 		clear(c.wanted)
 		c.mu.Unlock()
-		err := c.consumer.Commit(ctx, records...)
+		err := c.consumer.CommitRecords(ctx, records)
 		if err == nil {
 			c.feed.add(&logv1.ConsumeStreamResponse{Committed: stored})
 		} else if p := problemOf(err); p != nil {

@@ -189,7 +189,8 @@ func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Re
 	}
 }
 
-// Each calls f with every record. It returns the first error of f or of the iteration.
+// Each calls f with every record. It returns the first error of f or of the iteration. A later Each continues
+// after the record of that error: only a Consumer or a Queue redelivers records.
 func (s *Subscription) Each(ctx context.Context, f func(Record) error) error {
 	for rec, err := range s.All(ctx) {
 		if err != nil {

@@ -49,8 +49,8 @@ type memberFunc func(*consumeConfig)
 func (f memberFunc) consumer(c *consumeConfig) { f(c) }
 func (f memberFunc) queue(c *consumeConfig)    { f(c) }
 
-// ManualCommit makes only Consumer.Commit store how far the program is. A program needs this if it still works on records after its loop has
-// asked for the next one, for example in other goroutines.
+// ManualCommit makes only Consumer.CommitRecords and CommitAll commit. An application needs this if it still works on
+// records after its loop has asked for the next one, for example in other goroutines.
 func ManualCommit() ConsumerOption { return consumerFunc(func(c *consumeConfig) { c.manual = true }) }
 
 // RecordTimeout sets how long the program may work on one record before its loop asks for the next one. After that it leaves the consumer, so

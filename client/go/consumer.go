@@ -35,7 +35,9 @@ type Consumer struct {
 	finished atomic.Uint64 // offset after the last record that the program has finished
 	void     atomic.Bool   // the program must not get the rest of the frame
 
-	timer *time.Timer // commits positions; nil: there are none. Guarded by the lock of the member
+	// Guarded by the lock of the member.
+	timer       *time.Timer  // commits positions; nil: there are none
+	interrupted *interrupted // in the frame above; nil: none
 }
 
 // consumerPart is what a consumer knows of one partition.
@@ -50,7 +52,7 @@ type consumerPart struct {
 	next      uint64   // offset after the last record that the program got
 	finished  uint64   // offset after the last record that the program has finished
 	yielded   uint64   // as next, but without the records that the filter left out after the last one
-	dropped   uint64   // what yielded was when the member lost its place, until Commit has reported it
+	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
 	received  uint64   // the node accepts positions up to this offset
 	asked     uint64   // the last position in a CONSUMED of this session
 	commits   []uint64 // the positions in CONSUMED frames that are not settled
@@ -63,7 +65,8 @@ type consumerPart struct {
 // consumer were. The filter belongs to the consumer. It can only change while no other program uses the consumer, and Consumer.Changed tells of that.
 //
 // A record is finished when the loop over All asks for the next one. The client commits finished records by itself, within a fifth of a second and
-// when the program calls Close. So a program that crashes repeats a few records and misses none. With ManualCommit, only Commit does this.
+// when the program calls Close. So a program that crashes repeats a few records and misses none. With ManualCommit, only
+// CommitRecords and CommitAll commit.
 //
 //	c, err := cl.Consumer(ctx, "billing", "orders.>")
 //	defer c.Close()
@@ -104,56 +107,73 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 }
 
 // All yields the records of the partitions that belong to this program at present, as they arrive. It ends when ctx ends, when the consumer
-// or the client is closed, or when the loop ends. A later All continues after the last record that was yielded. Only one goroutine at a
-// time may iterate. The program may keep the records.
+// or the client is closed, or when the loop ends. Only one goroutine at a time may iterate. The program may keep the records.
 //
-// If the program leaves the loop, its last record is not finished: it comes again when the consumer is used the next time, unless the program
-// calls Commit.
+// If the application leaves the loop, its last record is not processed. A later All or Each begins with that record,
+// unless the application commits it first. With ManualCommit, leaving the loop only ends a batch: a later All continues
+// after the last record. A panic in the loop fails the record in both modes, as an error in Each does.
 //
 // An error comes with an empty Record. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
 // continue the loop, as with Subscription.All. Any other error ends the iteration.
 func (c *Consumer) All(ctx context.Context) iter.Seq2[Record, error] {
-	return func(yield func(Record, error) bool) {
-		if !c.reading.TryLock() {
-			yield(Record{}, errIterating)
+	return func(yield func(Record, error) bool) { c.iterate(ctx, false, yield) }
+}
+
+// iterate yields records. With stopFails, a record for which yield returns false has failed.
+func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Record, error) bool) {
+	if !c.reading.TryLock() {
+		yield(Record{}, errIterating)
+		return
+	}
+	defer c.reading.Unlock()
+	var r Record
+	processing, failed := false, true // a panic leaves failed set
+	defer func() {
+		if processing {
+			c.interrupt(r, failed)
+		}
+	}()
+	for first := true; ctx.Err() == nil; first = false {
+		var final bool
+		var err error
+		if processing = first && c.resume(&r); !processing {
+			processing, final, err = c.advance(ctx, &r)
+		}
+		if err != nil && (!yield(Record{}, err) || final) {
 			return
 		}
-		defer c.reading.Unlock()
-		if !c.manual {
-			c.finished.Store(c.next.Load())
+		if !processing {
+			continue
 		}
-		for ctx.Err() == nil {
-			var r Record
-			if c.part != nil && !c.void.Load() {
-				ok, err := c.records.next(&r)
-				if err != nil {
-					if err = c.damage.check(&c.records, err); err != nil && !yield(Record{}, err) {
-						return
-					}
-					continue
-				}
-				if ok {
-					before := c.next.Load()
-					c.next.Store(r.Offset + 1)
-					if c.void.Load() { // after next was set: owner either sees this, or has set void before
-						c.next.Store(before)
-						continue
-					}
-					if r.turn = c.turn + 1; !c.yield(r, yield) {
-						return
-					}
-					if !c.manual {
-						c.finished.Store(r.Offset + 1)
-					}
-					continue
-				}
-			}
-			if final, err := c.nextFrame(ctx); err != nil && (!yield(Record{}, err) || final) {
-				return
-			}
+		if !c.yield(r, yield) {
+			failed = stopFails
+			return
 		}
-		yield(Record{}, context.Cause(ctx))
+		if processing = false; !c.manual {
+			c.finished.Store(r.Offset + 1)
+		}
 	}
+	yield(Record{}, context.Cause(ctx))
+}
+
+// advance sets r to the next record of the frame. If there is none, ok is false, and it waits for the next frame.
+func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err error) {
+	if c.part != nil && !c.void.Load() {
+		if ok, err = c.records.next(r); err != nil {
+			return false, false, c.damage.check(&c.records, err)
+		}
+	}
+	if !ok {
+		final, err = c.nextFrame(ctx)
+		return false, final, err
+	}
+	before := c.next.Swap(r.Offset + 1)
+	if c.void.Load() { // after next was set: owner either sees this, or has set void before
+		c.next.Store(before)
+		return false, false, nil
+	}
+	r.turn = c.turn + 1
+	return true, false, nil
 }
 
 // yield gives a record to the program.
@@ -164,17 +184,18 @@ func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
 	return yield(r, nil)
 }
 
-// Each calls f with every record. It returns the first error of f or of the iteration. A record for which f returns an error is not finished.
-func (c *Consumer) Each(ctx context.Context, f func(Record) error) error {
-	for rec, err := range c.All(ctx) {
-		if err != nil {
-			return err
+// Each calls f with every record. It returns the first error of f or of the iteration.
+//
+// If f returns an error or panics, its record has failed, also with ManualCommit. Neither CommitAll nor Close commits
+// it, and a later Each or All begins with it. To skip the record, pass it to CommitRecords.
+func (c *Consumer) Each(ctx context.Context, f func(Record) error) (failed error) {
+	c.iterate(ctx, true, func(r Record, err error) bool {
+		if failed = err; err == nil {
+			failed = f(r)
 		}
-		if err := f(rec); err != nil {
-			return err
-		}
-	}
-	return nil
+		return failed == nil
+	})
+	return failed
 }
 
 // nextFrame ends the current frame and waits for the next one.
@@ -260,91 +281,6 @@ func (c *Consumer) commitLocked() {
 	for _, p := range c.m.parts {
 		p.kind.(*consumerPart).commitLocked()
 	}
-}
-
-// Commit stores that the program has finished all records that the iteration has yielded, including the present one. With records, it has only
-// finished those, and the ones before them in their partitions. When Commit returns without an error, these records do not come again.
-//
-// If the connection is lost or the leader changes, Commit waits until the member has joined again, for up to twice the SessionTime.
-//
-// ErrNotHeld means that the member has lost its place in a partition, for example because another member has had it meanwhile. The records that were not
-// committed come again, to this program or to another one. The program can continue the loop, and commits the new copies. The positions in other
-// partitions are stored.
-func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
-	type goal struct {
-		p          *consumerPart
-		turn, next uint64
-	}
-	var goals []goal
-	var failed error
-	m := c.m
-	m.mu.Lock()
-	if len(records) == 0 {
-		for _, of := range m.parts {
-			if p := of.kind.(*consumerPart); p.known {
-				next, _ := p.progressLocked()
-				goals = append(goals, goal{p, p.turn, next})
-				if p.dropped > p.committed {
-					failed = p.lostError()
-				}
-				p.dropped = 0
-			}
-		}
-	}
-	for _, r := range records {
-		of := m.parts[partitionKey{r.streamID, r.Partition}]
-		if of == nil {
-			failed = notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
-			continue
-		}
-		p := of.kind.(*consumerPart)
-		if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
-			failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record comes again", r.Offset, of)
-			continue
-		}
-		goals = append(goals, goal{p, p.turn, r.Offset + 1})
-	}
-	for _, g := range goals {
-		g.p.finished = max(g.p.finished, g.next)
-		g.p.commitLocked()
-		g.p.releaseLocked()
-	}
-	m.mu.Unlock()
-
-	late := time.NewTimer(2 * m.ask.Session)
-	defer late.Stop()
-	tooLate := false
-	for _, g := range goals {
-		for {
-			m.mu.Lock()
-			changed, done, lost, err := m.changed, g.p.committed >= g.next, g.p.turn != g.turn || tooLate && !g.p.owned, m.err
-			m.mu.Unlock()
-			switch {
-			case done:
-			case lost:
-				failed = g.p.lostError()
-			case err != nil:
-				return err
-			}
-			if done || lost {
-				break
-			}
-			select {
-			case <-changed:
-			case <-late.C:
-				tooLate = true
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			}
-		}
-	}
-	return failed
-}
-
-// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The program then gets the record
-// again. That it has finished the first copy says nothing about the older records that came again after it.
-func (p *consumerPart) outdatedLocked(r *Record) bool {
-	return r.turn != 0 && r.turn != p.turn+1 && r.Offset >= p.committed
 }
 
 func (p *consumerPart) lostError() error {

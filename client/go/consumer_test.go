@@ -177,7 +177,7 @@ func TestRecordTimeout(t *testing.T) {
 	if err := wait(t, records); !strings.Contains(err, "has worked on a record for 1ms") {
 		t.Errorf("after the program went on: %s", err)
 	}
-	if err := c.Commit(t.Context()); !errors.Is(err, ErrNotHeld) {
+	if err := c.CommitAll(t.Context()); !errors.Is(err, ErrNotHeld) {
 		t.Errorf("its commit: %v", err)
 	}
 }
@@ -196,7 +196,7 @@ func TestConsumerLeavesLoop(t *testing.T) {
 		c.m.c.cfg.closeTimeout = time.Minute
 		go func() {
 			if commit {
-				c.Commit(t.Context())
+				c.CommitAll(t.Context())
 			}
 			c.Close()
 		}()
@@ -253,7 +253,7 @@ func TestCommitAfterReconnect(t *testing.T) {
 	p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
 	_, last := readValues(t, c, 2)
 	p.hangUp()
-	committed := async(func() (bool, error) { return true, c.Commit(t.Context(), last) })
+	committed := async(func() (bool, error) { return true, c.CommitRecords(t.Context(), []Record{last}) })
 	p = n.accept("a:1")
 	corr, _ = p.consume()
 	p.grant(corr, 0)
@@ -284,7 +284,7 @@ func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 			if corr, _ = p.consume(); why == "the node says so" {
 				p.send(wire.Ownership{Change: wire.OwnershipLost}.AppendTo(nil, corr))
 			}
-			if err := c.Commit(t.Context(), last); !errors.Is(err, ErrNotHeld) {
+			if err := c.CommitRecords(t.Context(), []Record{last}); !errors.Is(err, ErrNotHeld) {
 				t.Errorf("Commit: %v", err)
 			}
 			p.grant(corr, 1)
@@ -295,10 +295,10 @@ func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 			}
 			// The first copy of c does not finish the second one of b.
 			committed := async(func() (bool, error) {
-				if err := c.Commit(t.Context(), last); !errors.Is(err, ErrNotHeld) {
+				if err := c.CommitRecords(t.Context(), []Record{last}); !errors.Is(err, ErrNotHeld) {
 					t.Errorf("Commit of the first copy: %v", err)
 				}
-				return true, c.Commit(t.Context(), again)
+				return true, c.CommitRecords(t.Context(), []Record{again})
 			})
 			p.wantConsumed("0/1+3")
 			p.settle(corr, 1)
@@ -313,7 +313,7 @@ func TestManualCommitPassesFilteredRecords(t *testing.T) {
 	p.send(recordsFrame(corr, 0, 0, 9, newBatch("a")))
 	records, goOn := follow(t, c)
 	want(t, records, "0/0=a")
-	committed := async(func() (bool, error) { return true, c.Commit(t.Context()) })
+	committed := async(func() (bool, error) { return true, c.CommitAll(t.Context()) })
 	p.wantConsumed("0/0+1")
 	p.settle(corr, 1)
 	wait(t, committed)
@@ -377,16 +377,16 @@ func TestManualCommit(t *testing.T) {
 			break
 		}
 	}
-	if err := c.Commit(t.Context(), Record{streamID: 7, Offset: 2}); !errors.Is(err, ErrNotHeld) {
+	if err := c.CommitRecords(t.Context(), []Record{{streamID: 7, Offset: 2}}); !errors.Is(err, ErrNotHeld) {
 		t.Errorf("commit of a record that was not read: %v", err)
 	}
-	r := async(func() (bool, error) { return true, c.Commit(t.Context(), first) })
+	r := async(func() (bool, error) { return true, c.CommitRecords(t.Context(), []Record{first}) })
 	p.wantConsumed("0/0+1")
 	p.settle(corr, 1)
 	if err := wait(t, r).err; err != nil {
 		t.Error(err)
 	}
-	r = async(func() (bool, error) { return true, c.Commit(t.Context()) })
+	r = async(func() (bool, error) { return true, c.CommitAll(t.Context()) })
 	p.wantConsumed("0/1+1")
 	p.fail(corr, wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr})
 	if err := wait(t, r).err; !errors.Is(err, ErrNotHeld) {

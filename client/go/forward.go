@@ -38,7 +38,8 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 //
 // If the member has lost its place meanwhile, that is no error: the record comes again, and its results are not stored twice.
 //
-// Errors: those of Publish and Commit.
+// Errors: those of Publish and CommitRecords. Return the error from Each, or leave the loop, to have the record
+// redelivered (see All).
 func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) error {
 	if r.streamID == 0 {
 		return &Error{Code: wire.CodeMalformed, Message: "Forward needs a record that the consumer has yielded"}
@@ -46,7 +47,7 @@ func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) er
 	if err := c.m.publishResults(ctx, &r, results); err != nil {
 		return err
 	}
-	if err := c.Commit(ctx, r); !errors.Is(err, ErrNotHeld) {
+	if err := c.CommitRecords(ctx, []Record{r}); !errors.Is(err, ErrNotHeld) {
 		return err
 	}
 	return nil

@@ -326,13 +326,24 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 // Watch yields the present value of each key, in the order of the keys, and then every change, until ctx ends. If keys are given, it yields only
 // these. It first reads the whole stream, and keeps the values in memory until it has yielded them.
 //
+// An empty slice of keys is the same as none, and matches all keys. For a list that may be empty, use WatchKeys.
+//
 // If a value expires, Watch yields a deletion with the revision of that value, a moment later.
 //
 // The errors are those of Subscription.All. If one comes before the present values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
-	wanted := func(r *Record) bool {
-		return len(r.Key) > 0 && (len(keys) == 0 || slices.Contains(keys, string(r.Key)))
+	if len(keys) > 0 {
+		return kv.WatchKeys(ctx, keys)
 	}
+	return kv.watch(ctx, func(r *Record) bool { return len(r.Key) > 0 })
+}
+
+// WatchKeys is Watch for exactly these keys. Without keys it yields no entry.
+func (kv *KV) WatchKeys(ctx context.Context, keys []string) iter.Seq2[KVEntry, error] {
+	return kv.watch(ctx, func(r *Record) bool { return len(r.Key) > 0 && slices.Contains(keys, string(r.Key)) })
+}
+
+func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KVEntry, error] {
 	return func(yield func(KVEntry, error) bool) {
 		sub, err := kv.subscribe(ctx)
 		if err != nil {

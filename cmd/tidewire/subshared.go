@@ -126,7 +126,7 @@ func (v *sub) consumed(ctx context.Context, c *client.Consumer) iter.Seq2[client
 			if err == nil && v.written() {
 				asking, cancel := v.request(context.WithoutCancel(ctx))
 				defer cancel()
-				_ = c.Commit(asking) // Close says whether it is stored
+				_ = c.CommitAll(asking) // Close says whether it is stored
 			}
 			return
 		}

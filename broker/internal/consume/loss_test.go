@@ -41,7 +41,7 @@ func finishOne(ctx context.Context, t *testing.T, c *client.Client, kind wire.Co
 	passable(err)
 	for rec, err := range of.All(ctx) {
 		if !passable(err) {
-			passable(errors.Join(of.Commit(ctx), of.Close()))
+			passable(errors.Join(of.CommitAll(ctx), of.Close()))
 			return rec.Offset, told
 		}
 	}

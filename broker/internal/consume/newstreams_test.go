@@ -43,6 +43,9 @@ func TestConsumerGetsNewStreams(t *testing.T) {
 			if r.Stream != stream || string(r.Value) != "first" {
 				t.Errorf("got %s of %s", r.Value, r.Stream)
 			}
+			if err := reader.CommitAll(ctx); err != nil {
+				t.Fatal(err)
+			}
 			break
 		}
 		t.Logf("the first record of %s came after %s", stream, time.Since(began))

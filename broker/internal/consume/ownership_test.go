@@ -63,7 +63,7 @@ func TestCommitAfterNewLeader(t *testing.T) {
 		if err := old.Placer.TransferGroup(ctx, old.Replicas.Group(st.Partitions[0].Group), other.Self); err != nil {
 			t.Fatal(err)
 		}
-		if err := orders.Commit(ctx, rec); err != nil {
+		if err := orders.CommitRecords(ctx, []client.Record{rec}); err != nil {
 			t.Fatal(err)
 		}
 		next++

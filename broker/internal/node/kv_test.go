@@ -78,6 +78,12 @@ func TestKV(t *testing.T) {
 		t.Errorf("%q, %v", history, err)
 	}
 
+	for e, err := range users.WatchKeys(ctx, []string{"b"}) {
+		if err != nil || e.Key != "b" {
+			t.Errorf("the watch of b yields %+v, %v", e, err)
+		}
+		break
+	}
 	var seen []string
 	for e, err := range users.Watch(ctx) {
 		if err != nil {

@@ -62,7 +62,7 @@ func copyRecords(ctx context.Context, from, to *client.Client, filter string) er
 		if err := to.Flush(ctx); err != nil {
 			return err
 		}
-		if err := records.Commit(ctx); err != nil && !errors.Is(err, client.ErrNotHeld) { // then another copystream copies them again
+		if err := records.CommitAll(ctx); err != nil && !errors.Is(err, client.ErrNotHeld) { // then another copystream copies them again
 			return err
 		}
 	}

@@ -1,0 +1,121 @@
+package client
+
+import (
+	"context"
+	"time"
+)
+
+// CommitRecords commits these records, and the ones before them in their partitions. Without records it commits
+// nothing. After it has returned nil, the records are not redelivered.
+//
+// If the connection is lost or the leader changes, it waits until the member has joined again, for up to twice the
+// SessionTime.
+//
+// ErrNotHeld means that the member has lost its place in a partition, for example because another member has had it
+// meanwhile. The uncommitted records are redelivered, to this member or to another one. The application can continue
+// the loop, and commits the new copies. The offsets in other partitions are stored.
+func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
+	return c.commit(ctx, func() (goals []commitGoal, failed error) {
+		for _, r := range records {
+			of := c.m.parts[partitionKey{r.streamID, r.Partition}]
+			if of == nil {
+				failed = notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+				continue
+			}
+			p := of.kind.(*consumerPart)
+			if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
+				failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record comes again", r.Offset, of)
+				continue
+			}
+			goals = append(goals, commitGoal{p, p.turn, r.Offset + 1})
+		}
+		return goals, failed
+	})
+}
+
+// CommitAll commits all records that the iteration has yielded, including the current one, but not a record that has
+// failed (see Each). It waits and fails as CommitRecords does.
+func (c *Consumer) CommitAll(ctx context.Context) error {
+	return c.commit(ctx, func() (goals []commitGoal, failed error) {
+		for _, of := range c.m.parts {
+			p := of.kind.(*consumerPart)
+			if !p.known {
+				continue
+			}
+			next, _ := p.progressLocked()
+			if last := p.interruptedLocked(); last != nil && last.failed {
+				next = last.Offset
+			}
+			goals = append(goals, commitGoal{p, p.turn, next})
+			if p.dropped > p.committed {
+				failed = p.lostError()
+			}
+			p.dropped = 0
+		}
+		return goals, failed
+	})
+}
+
+// Commit is CommitAll if records is nil, as in Commit(ctx). Otherwise it is CommitRecords.
+//
+// Deprecated: Commit(ctx, saved...) commits everything if saved is a nil slice. Use CommitRecords or CommitAll.
+func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
+	if records == nil {
+		return c.CommitAll(ctx)
+	}
+	return c.CommitRecords(ctx, records)
+}
+
+// commitGoal is an offset to commit. It is valid as long as the partition has this turn.
+type commitGoal struct {
+	p          *consumerPart
+	turn, next uint64
+}
+
+// commit sends the offsets that goalsLocked returns, also if it returns an error too, and waits until they are stored.
+func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal, error)) error {
+	m := c.m
+	m.mu.Lock()
+	goals, failed := goalsLocked()
+	for _, g := range goals {
+		g.p.finished = max(g.p.finished, g.next)
+		g.p.commitLocked()
+		g.p.releaseLocked()
+	}
+	m.mu.Unlock()
+
+	late := time.NewTimer(2 * m.ask.Session)
+	defer late.Stop()
+	tooLate := false
+	for _, g := range goals {
+		for {
+			m.mu.Lock()
+			changed, done, lost, err := m.changed, g.p.committed >= g.next, g.p.turn != g.turn || tooLate && !g.p.owned, m.err
+			m.mu.Unlock()
+			switch {
+			case done:
+			case lost:
+				failed = g.p.lostError()
+			case err != nil:
+				return err
+			}
+			if done || lost {
+				break
+			}
+			select {
+			case <-changed:
+			case <-late.C:
+				tooLate = true
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+	}
+	return failed
+}
+
+// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The program then gets the record
+// again. That it has finished the first copy says nothing about the older records that came again after it.
+func (p *consumerPart) outdatedLocked(r *Record) bool {
+	return r.turn != 0 && r.turn != p.turn+1 && r.Offset >= p.committed
+}

@@ -1,0 +1,48 @@
+package client
+
+// interrupted is the record at which an iteration of a Consumer has ended. The next iteration begins with it. Until
+// then its frame stays open, so no automatic commit passes it.
+type interrupted struct {
+	Record
+	failed bool // false: the application has left the loop, and may have processed the record
+}
+
+// interrupt notes that the iteration ends while the application has r.
+func (c *Consumer) interrupt(r Record, failed bool) {
+	if c.manual && !failed {
+		return
+	}
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	c.interrupted = &interrupted{r, failed}
+}
+
+// resume sets r to the record at which the last iteration has ended, if the client has to redeliver it.
+func (c *Consumer) resume(r *Record) bool {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	if c.interrupted == nil {
+		return false
+	}
+	last := c.part.interruptedLocked()
+	if c.interrupted = nil; last == nil {
+		return false
+	}
+	if !c.part.owned { // another member may be at later records by now, so the node decides where this one continues
+		c.part.fenceLocked()
+		c.m.changedLocked()
+		return false
+	}
+	*r = last.Record
+	return true
+}
+
+// interruptedLocked returns the partition's interrupted record. It returns nil if the application has committed the
+// record, or if the member has lost its place, because the node then redelivers it.
+func (p *consumerPart) interruptedLocked() *interrupted {
+	c := p.c
+	if c.interrupted == nil || c.part != p || c.turn != p.turn || p.finished > c.interrupted.Offset {
+		return nil
+	}
+	return c.interrupted
+}
