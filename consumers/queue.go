@@ -53,13 +53,16 @@ type Queue struct {
 	lastError lastError
 }
 
-// Worker is a member of a queue. The caller sets Max, AtOnce and Paused.
+// Worker is a member of a queue. The caller sets the exported fields.
 type Worker struct {
 	Max    int  // how many records it may have
 	AtOnce int  // how many of them one Take gives it; 0: any number
 	Paused bool // it gets no more records at present
-	held   int
-	rest   int64 // it has let records wait for too long: before this time, it gets none as long as another worker can take them
+	// ReportsAll says that it sends wire.OutcomeBegun for first deliveries too.
+	ReportsAll bool
+
+	held int
+	rest int64 // it has let records wait for too long: before this time, it gets none as long as another worker can take them
 
 	onDemand bool
 	demand   int // with onDemand: it gets so many more records
@@ -129,8 +132,8 @@ func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.
 // Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.
 func (q *Queue) Full() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns }
 
-// Leave removes a worker. Others get its records at once. If the worker was lost, these deliveries count as failed. A worker that leaves on
-// purpose has returned the records.
+// Leave removes a worker. Others get its records at once. If the worker was lost, those that it may have begun count as failed.
+// A worker that leaves on purpose has returned the records.
 func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	q.workers = slices.DeleteFunc(q.workers, func(other *Worker) bool { return other == w })
 	for i := 0; w.held > 0 && i < len(q.live); i++ {

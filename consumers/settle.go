@@ -142,10 +142,10 @@ func (q *Queue) LastError(offset uint64) string {
 	return q.lastError.reason
 }
 
-// unanswered notes that a worker has not answered for live[i]. A worker that gets a record again says when it begins with it. If it has not, the
-// delivery does not count: the record may have waited behind others.
+// unanswered notes that a worker has not answered for live[i]. A worker says when it begins with a redelivered record,
+// and some say it for all. If it has not, the delivery does not count: the record may have waited behind others.
 func (q *Queue) unanswered(i int, now int64, reason string) {
-	if r := &q.live[i]; r.deliveries > 1 && !r.begun {
+	if r := &q.live[i]; (r.deliveries > 1 || r.worker.ReportsAll) && !r.begun {
 		r.deliveries--
 		q.free(i, now, now)
 		return

@@ -100,6 +100,9 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	if err != nil {
 		return err
 	}
+	if w, ok := from.(*worker); ok {
+		defer w.failIfLost(stream.Context())
+	}
 	if err := stream.SendHeader(headerOf(from)); err != nil { // the client knows that it misses nothing from now on
 		return err
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 type worker struct {
 	queue   *client.Queue
 	transit *quota.Account // open
+	leaving bool           // the caller has closed its direction; only the handler uses it
 
 	mu   sync.Mutex // guards the fields below
 	last uint64     // number of the last delivery
@@ -47,14 +50,7 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 	if credit < ahead {
 		options = append(options, client.OnDemand())
 	}
-	if s := r.QueueSettings; s != nil {
-		backoff := make([]time.Duration, len(s.Backoff))
-		for i, d := range s.Backoff {
-			backoff[i] = d.AsDuration()
-		}
-		options = append(options, client.AckWait(s.AckWait.AsDuration()), client.MaxDeliveries(int(s.MaxDeliveries)), client.Backoff(backoff...), client.DeadLetter(s.DeadLetter))
-	}
-	q, err := c.Queue(ctx, r.Queue, r.Filter, options...)
+	q, err := c.Queue(ctx, r.Queue, r.Filter, append(options, settingOptions(r.QueueSettings)...)...)
 	if err != nil {
 		err = openError(err)
 		if _, said := errors.AsType[*wire.Error](err); !said && ctx.Err() == nil { // the client has refused the options
@@ -63,6 +59,27 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 		return nil, err
 	}
 	return &worker{queue: q, transit: transit, open: make(map[uint64]client.Delivery)}, nil
+}
+
+// settingOptions returns an option for each field that is set. The queue keeps its other settings.
+func settingOptions(s *logv1.QueueSettings) (options []client.QueueOption) {
+	if s.GetAckWait() != nil {
+		options = append(options, client.AckWait(s.AckWait.AsDuration()))
+	}
+	if s.GetMaxDeliveries() > 0 {
+		options = append(options, client.MaxDeliveries(int(s.MaxDeliveries)))
+	}
+	if len(s.GetBackoff()) > 0 {
+		backoff := make([]time.Duration, len(s.Backoff))
+		for i, d := range s.Backoff {
+			backoff[i] = d.AsDuration()
+		}
+		options = append(options, client.Backoff(backoff...))
+	}
+	if s.GetDeadLetter() != "" {
+		options = append(options, client.DeadLetter(s.DeadLetter))
+	}
+	return options
 }
 
 func (w *worker) read(ctx context.Context, f *feed) {
@@ -152,7 +169,18 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 	return nil
 }
 
+// failIfLost fails the oldest unanswered delivery if the caller has gone without closing its direction: that record may
+// have killed it. The later ones go back as untried.
+func (w *worker) failIfLost(call context.Context) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if call.Err() != nil && len(w.open) > 0 && !w.leaving {
+		w.open[slices.Min(slices.Collect(maps.Keys(w.open)))].Nak(time.Millisecond)
+	}
+}
+
 // closed ends the call when the answers are stored.
 func (w *worker) closed(ctx context.Context) (done bool, err error) {
+	w.leaving = true
 	return true, wireError(w.queue.Flush(ctx))
 }

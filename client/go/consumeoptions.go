@@ -23,6 +23,7 @@ type MemberOption interface {
 
 type consumeConfig struct {
 	settings    wire.ConsumerConfig
+	given       wire.SettingBits // the settings that options have set
 	start       wire.Start
 	session     time.Duration
 	window      int
@@ -68,7 +69,10 @@ func SessionTime(d time.Duration) MemberOption {
 
 // ExpireAfter makes the cluster forget the consumer or queue when no program has used it for this time. By default it never does.
 func ExpireAfter(d time.Duration) MemberOption {
-	return memberFunc(func(c *consumeConfig) { c.settings.Expire = d })
+	return memberFunc(func(c *consumeConfig) {
+		c.settings.Expire = d
+		c.given |= wire.SettingExpire
+	})
 }
 
 // JoinAll makes Client.Consumer and Client.Queue wait until the leaders of all partitions have accepted the program. All of them then have
@@ -78,24 +82,36 @@ func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinA
 // AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend gives more time for one
 // record. A record may wait in the client for up to a quarter of this time before the program gets it.
 func AckWait(d time.Duration) QueueOption {
-	return queueFunc(func(c *consumeConfig) { c.settings.AckWait = d })
+	return queueFunc(func(c *consumeConfig) {
+		c.settings.AckWait = d
+		c.given |= wire.SettingAckWait
+	})
 }
 
 // MaxDeliveries sets how often the queue tries a record. After that it becomes a dead letter. By default the queue tries for ever.
 func MaxDeliveries(n int) QueueOption {
-	return queueFunc(func(c *consumeConfig) { c.settings.MaxDeliveries = uint32(min(max(n, 0), math.MaxUint32)) })
+	return queueFunc(func(c *consumeConfig) {
+		c.settings.MaxDeliveries = uint32(min(max(n, 0), math.MaxUint32))
+		c.given |= wire.SettingMaxDeliveries
+	})
 }
 
 // Backoff sets how long the queue waits after the first, second and each later failure of a record, before it delivers the record again. The
 // last delay repeats. Default 1 s.
 func Backoff(delays ...time.Duration) QueueOption {
-	return queueFunc(func(c *consumeConfig) { c.settings.Backoff = delays })
+	return queueFunc(func(c *consumeConfig) {
+		c.settings.Backoff = delays
+		c.given |= wire.SettingBackoff
+	})
 }
 
 // DeadLetter sets the subject under which the queue publishes records that were rejected or failed too often. Headers say where the record
 // came from and why it failed. A stream must capture the subject. Without DeadLetter the queue drops these records.
 func DeadLetter(subject string) QueueOption {
-	return queueFunc(func(c *consumeConfig) { c.settings.DeadLetter = subject })
+	return queueFunc(func(c *consumeConfig) {
+		c.settings.DeadLetter = subject
+		c.given |= wire.SettingDeadLetter
+	})
 }
 
 // MaxInFlight limits how many records of one partition the program may have at a time without an answer. Default 4096. The client begins with one and asks

@@ -22,7 +22,10 @@ func (q *Queue) Fetch(ctx context.Context, n int, wait time.Duration) (records [
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	q.want(n)
-	defer func() { q.stopWanting(n - len(records)) }()
+	defer func() {
+		q.stopWanting(n - len(records))
+		q.noteFetched(records)
+	}()
 	for len(records) < n {
 		d, _, err := q.receive(waiting)
 		switch {

@@ -37,6 +37,7 @@ type member struct {
 	needs       wire.Features // that the nodes must have besides consumers
 	newPart     func(p *memberPart) partKind
 	flushLocked func() // sends what must be stored before the member leaves
+	crashed     func() // is called before the member leaves during a panic; nil: nothing to do
 
 	mu      sync.Mutex // taken before conn.mu
 	parts   map[partitionKey]*memberPart
@@ -312,6 +313,7 @@ func (m *member) takeLocked() delivered {
 func (m *member) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
 	defer cancel()
+	m.notePanic()
 	return m.leave(ctx, ErrSubscriptionClosed)
 }
 
@@ -352,6 +354,7 @@ func (c *Client) closeMembers(ctx context.Context) {
 	c.mu.Unlock()
 	var all sync.WaitGroup
 	for _, m := range members {
+		m.notePanic()
 		all.Go(func() {
 			if err := m.leave(ctx, ErrClosed); err != nil {
 				c.cfg.logger.Warn("leaving a consumer", "error", err)

@@ -65,6 +65,9 @@ func (p *memberPart) openOn(cn *conn) error {
 	p.session = s
 	q := m.ask
 	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, uint64(s.granted)
+	if cn.welcome.Features&wire.FeatureSettings == 0 {
+		q.Keep = 0
+	}
 	p.kind.ask(&q)
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
@@ -110,6 +113,13 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			return err
 		}
 		return s.p.kind.owner(s, o)
+	case f.Op == wire.OpSettings && m.ask.Config.Kind == wire.KindQueue:
+		var settings wire.Settings
+		if err := settings.Decode(f.Body); err != nil || !s.live {
+			return err
+		}
+		s.p.kind.(*queuePart).adoptLocked(settings)
+		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled
 		if err := settled.Decode(f.Body); err != nil || !s.live {

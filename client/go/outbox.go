@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"io"
 	"net"
 	"sync"
@@ -31,6 +32,7 @@ type outbox struct {
 	bytes   int  // of the frames in queue
 	writing bool // a goroutine writes or is about to; it checks queue again before it stops
 	closed  bool
+	written chan struct{} // the writer goroutine closes it after it has written what is queued; nil: nobody waits
 	wake    chan struct{} // tells the writer goroutine to write; sent by the goroutine that set writing
 
 	writeNowMu sync.Mutex // held while writeNow writes; stop waits for it
@@ -127,12 +129,30 @@ func (o *outbox) writeNow() {
 	o.writeNowMu.Unlock()
 
 	o.mu.Lock()
-	if len(o.unwritten) == 0 && len(o.queue) == 0 {
+	if len(o.unwritten) == 0 && len(o.queue) == 0 && o.written == nil {
 		o.writing = false
 	} else {
 		o.wake <- struct{}{}
 	}
 	o.mu.Unlock()
+}
+
+// writeAndWait returns when the socket has the frames that were added before, or when ctx or the connection has ended.
+func (o *outbox) writeAndWait(ctx context.Context, dead <-chan struct{}) {
+	o.writeNow()
+	o.mu.Lock()
+	if o.writing && o.written == nil {
+		o.written = make(chan struct{})
+	}
+	written := o.written
+	o.mu.Unlock()
+	if written != nil {
+		select {
+		case <-written:
+		case <-dead:
+		case <-ctx.Done():
+		}
+	}
 }
 
 func (o *outbox) takeLocked() {
@@ -156,7 +176,8 @@ func (o *outbox) run(done <-chan struct{}) error {
 				o.unwritten = nil
 			}
 			o.mu.Lock()
-			if len(o.queue) == 0 {
+			written := o.written
+			if o.written = nil; len(o.queue) == 0 && written == nil {
 				o.writing = false
 				o.mu.Unlock()
 				break
@@ -165,6 +186,9 @@ func (o *outbox) run(done <-chan struct{}) error {
 			o.mu.Unlock()
 			if err := o.write(); err != nil {
 				return err
+			}
+			if written != nil {
+				close(written)
 			}
 		}
 	}

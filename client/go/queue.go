@@ -26,9 +26,8 @@ const (
 // Records with the same key are processed one after the other, in order. If one of them comes again, the later ones do too. Other records may
 // overtake each other.
 type Queue struct {
-	m       *member
-	most    int
-	ackWait time.Duration
+	m    *member
+	most int
 
 	taking  sync.Mutex // held while a goroutine takes a record; locked before member.mu
 	records deliveredRecords
@@ -39,10 +38,12 @@ type Queue struct {
 	onDemand bool
 
 	// Guarded by member.mu.
-	wanted  int // with onDemand: how many records the program waits for
-	left    int // with onDemand: how many records of the open frame the program has not taken
-	limit   int // how many records of each partition the program may have at present
-	taken   int // records since the time since
+	ackWait time.Duration // as a node has last told it; older nodes do not
+	fetched []Delivery    // the last batch of Fetch
+	wanted  int           // with onDemand: how many records the program waits for
+	left    int           // with onDemand: how many records of the open frame the program has not taken
+	limit   int           // how many records of each partition the program may have at present
+	taken   int           // records since the time since
 	since   time.Time
 	waiting int         // goroutines that wait for a record
 	idle    bool        // the client has given records back, and the program has not asked for one since
@@ -61,6 +62,7 @@ type queuePart struct {
 	answered  uint64   // how many CONSUMED of this session are settled
 	again     spans    // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
 	acked     [2]spans // records with a key that the program has acknowledged in this session: the latest ones, and those before
+	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the program begins
 	keyed     bool     // the program has got a record with a key
 	asked     int      // with onDemand: records that the node may still send
 	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
@@ -68,9 +70,12 @@ type queuePart struct {
 }
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
-// begins with the oldest record that is still stored, or at the given Start. The options belong to the queue, so all programs should give the
-// same ones: the last program decides, and Queue.Changed tells it what it has changed.
-// A program that gives none uses the queue as it is. The filter can only change while no other program uses the queue.
+// begins with the oldest record that is still stored, or at the given Start.
+//
+// AckWait, MaxDeliveries, Backoff, DeadLetter and ExpireAfter change the stored settings of the queue, for all workers,
+// and Queue.Changed tells of that. The queue keeps the settings that a worker leaves out. An option with a zero value
+// restores the default, but if all given values are zero, nothing changes. The filter can only change while no other
+// worker uses the queue.
 //
 //	q, err := c.Queue(ctx, "workers", "jobs.>")
 //	defer q.Close()
@@ -92,7 +97,8 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 		q.limit, m.needs = q.most, wire.FeatureDemand
 	}
 	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
-	m.flushLocked = q.flushLocked
+	m.flushLocked, m.crashed = q.flushLocked, q.failFetched
+	m.ask.Keep = cfg.settings.Unset() &^ cfg.given
 	if err := m.join(ctx, cfg.start); err != nil {
 		return nil, err
 	}
@@ -101,15 +107,19 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 
 // All yields the records that the queue gives to this program. The program must answer each with Ack, Nak or Reject, in the loop or later. Several
 // goroutines may iterate at the same time: each record goes to one of them. All ends when ctx ends, when the queue or the client is closed, or
-// when the loop ends. The program may keep the records.
+// when the loop ends. The program may keep the records. If the loop panics, its record gets a Nak.
 //
 // An error comes with an empty Delivery. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
 // continue the loop, as with Subscription.All. Any other error ends the iteration.
 func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 	return func(yield func(Delivery, error) bool) {
+		var current Delivery
+		defer func() { current.panicked() }()
 		for {
 			d, final, err := q.next(ctx)
-			if !yield(d, err) || final {
+			current = d
+			more := yield(d, err)
+			if current.session = nil; !more || final {
 				return
 			}
 		}
@@ -140,8 +150,11 @@ func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error)
 			return d, true, context.Cause(ctx)
 		}
 		q.taking.Lock()
-		ok, err := q.take(&d)
+		ok, begun, err := q.take(&d)
 		q.taking.Unlock()
+		if begun { // before the program has the record, as it may crash
+			d.session.cn.out.writeAndWait(ctx, d.session.cn.dead)
+		}
 		if ok || err != nil {
 			return d, false, err
 		}
@@ -176,14 +189,14 @@ func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error)
 	}
 }
 
-// take sets d to the next record that has arrived. The caller holds taking.
-func (q *Queue) take(d *Delivery) (ok bool, err error) {
+// take sets d to the next record that has arrived. The caller holds taking. With begun, it has to write.
+func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 	m := q.m
 	for {
 		if q.open {
 			got, err := q.records.next(&d.Record)
 			if err != nil {
-				return false, q.damage.check(&q.records, err)
+				return false, false, q.damage.check(&q.records, err)
 			}
 			s := q.records.d.session
 			p := s.p.kind.(*queuePart)
@@ -211,15 +224,11 @@ func (q *Queue) take(d *Delivery) (ok bool, err error) {
 					q.flags = make([]bool, 64)
 				}
 				d.answered, q.flags = &q.flags[0], q.flags[1:]
-				again := d.Deliveries > 1
-				if again {
+				if begun = d.Deliveries > 1 || p.limited; begun {
 					p.beginLocked(d.Offset)
 				}
 				m.mu.Unlock()
-				if again {
-					s.cn.out.writeNow() // before the program has the record, as it may crash
-				}
-				return true, nil
+				return true, begun, nil
 			}
 			m.mu.Unlock()
 			continue
@@ -227,13 +236,13 @@ func (q *Queue) take(d *Delivery) (ok bool, err error) {
 		m.mu.Lock()
 		if len(m.queue) == 0 {
 			m.mu.Unlock()
-			return false, nil
+			return false, false, nil
 		}
 		next := m.takeLocked()
 		q.left = next.count
 		m.mu.Unlock()
 		if next.err != nil {
-			return false, next.err
+			return false, false, next.err
 		}
 		q.records.begin(next, next.header.First)
 		q.open = true
@@ -341,6 +350,9 @@ func (q *Queue) Flush(ctx context.Context) error {
 
 // Close sends the remaining answers and leaves the queue. Others get the records that the program has not answered, at once. All ends with
 // ErrSubscriptionClosed. An error means that some answers may not be stored, so that these records come again.
+//
+// The unanswered records use up no delivery. But if Close runs during a panic, the first unanswered record of the last
+// Fetch gets a Nak.
 func (q *Queue) Close() error { return q.m.close() }
 
 // flushLocked sends the answers that were collected.
@@ -383,8 +395,15 @@ func (p *queuePart) flushLocked() {
 	if p.gathered == 0 || p.session == nil || !p.session.ready {
 		return
 	}
+	p.addDoneLocked()
+	p.session.cn.out.writeSoon()
+}
+
+// addDoneLocked queues the acks that were collected. The caller has to write.
+func (p *queuePart) addDoneLocked() {
 	for _, r := range p.done {
-		p.sendLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
+		p.unsettled = append(p.unsettled, r)
+		p.session.addConsumedLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 	}
 	p.done, p.gathered = p.done[:0], 0
 }
@@ -402,8 +421,9 @@ func (p *queuePart) sendLocked(c wire.Consumed) {
 // begins stands for OutcomeBegun in unsettled.
 var begins = span{start: 1}
 
-// beginLocked tells the node that the program begins with a record that was delivered before. The caller has to write.
+// beginLocked tells the node that the program begins with a record. The caller has to write.
 func (p *queuePart) beginLocked(offset uint64) {
+	p.addDoneLocked() // if this record kills the program, those that it has acked must not count as failed
 	p.unsettled = append(p.unsettled, begins)
 	p.session.addConsumedLocked(wire.Consumed{Offset: offset, Count: 1, Outcome: wire.OutcomeBegun})
 }
@@ -427,11 +447,20 @@ func (p *queuePart) ask(q *wire.Consume) {
 }
 
 func (p *queuePart) joined(*memberSession) {
-	p.answered, p.repeated = 0, 0
+	p.answered, p.repeated, p.limited = 0, 0, false
 	p.sendAgainLocked()
 	if p.q.onDemand {
 		p.q.askLocked()
 	}
+}
+
+// adoptLocked makes the worker follow the stored settings of the queue.
+func (p *queuePart) adoptLocked(s wire.Settings) {
+	q := p.q
+	if s.AckWait < q.ackWait && q.timer != nil {
+		q.timer.Reset(s.AckWait / 4)
+	}
+	q.ackWait, p.limited = s.AckWait, s.MaxDeliveries > 0
 }
 
 func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) {

@@ -245,6 +245,19 @@ func TestQueueLimit(t *testing.T) {
 	wait(t, got)
 }
 
+// A worker without options hands a prefetched record back before the stored ack wait is over.
+func TestQueueUsesStoredAckWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, _, p, corr := queue(t)
+		began := time.Now() // in the bubble, time passes only while all wait
+		p.send(wire.Settings{AckWait: time.Second}.AppendTo(nil, corr))
+		p.send(deliverFrame(corr, 1, 0, "a"))
+		if p.wantConsumed("0/0+1 outcome 5"); time.Since(began) >= time.Second {
+			t.Errorf("the record went back after %v", time.Since(began))
+		}
+	})
+}
+
 // Several goroutines share the records of one queue.
 func TestQueueEach(t *testing.T) {
 	_, q, p, corr := queue(t)

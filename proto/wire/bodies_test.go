@@ -51,10 +51,12 @@ type (
 		Consumed
 		version uint8
 	}
-	consumeBody   struct{ Consume }
-	settledBody   struct{ Settled }
-	ownershipBody struct{ Ownership }
-	raftBody      struct{ Raft }
+	consumeBody     struct{ Consume }
+	consumeKeepBody struct{ consumeBody }
+	settingsBody    struct{ Settings }
+	settledBody     struct{ Settled }
+	ownershipBody   struct{ Ownership }
+	raftBody        struct{ Raft }
 )
 
 func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
@@ -83,6 +85,8 @@ func (b *subBody) Decode(p []byte) error                            { return b.S
 func (b *consumedBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *consumedBody) Decode(p []byte) error                       { return b.Consumed.DecodeVersion(p, b.version) }
 func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
+func (b *consumeKeepBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 1) }
+func (b *settingsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *settledBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *ownershipBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr) }
 func (b *raftBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
@@ -255,7 +259,12 @@ func newBody(op Op, version uint8) body {
 	case OpConsumed:
 		return &consumedBody{version: version}
 	case OpConsume:
+		if version == 1 {
+			return new(consumeKeepBody)
+		}
 		return new(consumeBody)
+	case OpSettings:
+		return new(settingsBody)
 	case OpDeliver:
 		return new(deliverBody)
 	case OpSettled:

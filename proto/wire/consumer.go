@@ -75,6 +75,10 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 //	Stream uvarint | Partition uvarint | Consumer string | Member string | ConsumerConfig | Start | Credit uvarint | MaxInFlight uvarint |
 //	Session ms
+//
+// If Keep is set, the body has version 1 (FeatureSettings). Then this field follows:
+//
+//	Keep u8
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -86,22 +90,34 @@ type Consume struct {
 	Session   time.Duration // the member is replaced when nothing arrived on the connection for this long; whole ms; 0: the node's default
 	// MaxInFlight is how many records of a queue the member may hold in this partition. At least 1 for a queue, otherwise 0.
 	MaxInFlight uint32
+	// Keep names the settings that an existing consumer keeps. They are zero in Config.
+	Keep SettingBits
 }
 
 // AppendTo appends a CONSUME frame.
 func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpConsume, 0, corr)
+	version := uint8(0)
+	if c.Keep != 0 {
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpConsume, version, 0, corr)
 	dst = binary.AppendUvarint(dst, c.Stream)
 	dst = binary.AppendUvarint(dst, uint64(c.Partition))
 	dst = appendString(appendString(dst, c.Consumer), c.Member)
 	dst = c.Start.append(c.Config.append(dst))
 	dst = binary.AppendUvarint(dst, c.Credit)
 	dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
-	return end(appendMs(dst, c.Session), at)
+	if dst = appendMs(dst, c.Session); version > 0 {
+		dst = append(dst, byte(c.Keep))
+	}
+	return end(dst, at)
 }
 
-// Decode decodes the body of a CONSUME.
-func (c *Consume) Decode(body []byte) error {
+// Decode decodes the body of a CONSUME of version 0.
+func (c *Consume) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a CONSUME of the given version, 0 or 1.
+func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "CONSUME", b: body}
 	c.Stream = d.uvarint("stream")
 	c.Partition = d.uvarint32("partition")
@@ -112,8 +128,13 @@ func (c *Consume) Decode(body []byte) error {
 	c.Credit = d.uvarint("credit")
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
+	if c.Keep = 0; version > 0 {
+		c.Keep = SettingBits(d.u8("keep"))
+	}
 	switch {
 	case d.err != nil:
+	case version > 0 && (c.Keep == 0 || c.Keep&^c.Config.Unset() != 0):
+		d.fail("keep %#x: it must name settings, and only those that are zero", uint8(c.Keep))
 	case c.Consumer == "" || c.Member == "":
 		d.fail("consumer %q, member %q: both need a name", c.Consumer, c.Member)
 	case (c.Config.Kind == KindQueue) != (c.MaxInFlight > 0):
@@ -195,8 +216,8 @@ const (
 	OutcomeReject Outcome = 3 // never deliver them again; they become dead letters
 	OutcomeExtend Outcome = 4 // the member needs more time: Delay from now; 0: the consumer's AckWait
 	OutcomeReturn Outcome = 5 // the member has not begun with the records: any member gets them at once, and this delivery does not count
-	// OutcomeBegun says that the member begins with records that were delivered before. Without it, a delivery that gets no answer does not count,
-	// except for the first one.
+	// OutcomeBegun says that the member begins with records. Without it, a delivery that gets no answer does not count.
+	// The first delivery always counts, unless the member has FeatureSettings and the queue has MaxDeliveries.
 	OutcomeBegun Outcome = 6
 	// OutcomeNoted says that the program knows of the records below Offset+Count that retention has deleted (FeatureNotices).
 	OutcomeNoted Outcome = 7

@@ -180,6 +180,11 @@ var vectors = []vector{
 		},
 		Start: Start{From: FromNext}, Credit: 1 << 20, MaxInFlight: 100, Session: 10 * time.Second,
 	}}},
+	{"consume_keep", OpConsume, 6, &consumeKeepBody{consumeBody{Consume{
+		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
+		MaxInFlight: 1, Keep: SettingAckWait | SettingBackoff | SettingDeadLetter | SettingExpire,
+	}}}},
+	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},
 	{"deliver", OpDeliver, 6, &deliverBody{Deliveries: 2, recordsBody: recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1142, Next: 1145},
 		Runs:   []run{{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}}},
@@ -211,7 +216,7 @@ func (v vector) version() uint8 {
 		return b.version
 	case *creditBody:
 		return b.version
-	case *createLatestBody:
+	case *createLatestBody, *consumeKeepBody:
 		return 1
 	}
 	return 0

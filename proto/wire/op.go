@@ -36,6 +36,7 @@ const (
 	OpDeliver  Op = 55 // to client: records of a queue
 	OpSettled  Op = 56 // to client: outcomes are on stable storage
 	OpOwner    Op = 57 // OWNERSHIP; both: a partition changes its owner
+	OpSettings Op = 58 // to client: the stored settings of a queue; needs FeatureSettings
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -45,7 +46,8 @@ var opNames = [256]string{
 	OpCreate: "STREAM_CREATE", OpDelete: "STREAM_DELETE", OpOpen: "OPEN", OpOpened: "OPENED",
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
-	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpRaft: "RAFT",
+	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
+	OpRaft: "RAFT",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -49,6 +49,9 @@ const (
 	FeatureRates Features = 4096
 	// FeatureDelays says that the queues of the node obey DelayHeader, and that the node refuses the header while another node does not.
 	FeatureDelays Features = 8192
+	// FeatureSettings tells a worker the stored settings of its queue (SETTINGS), and lets it change only some of them,
+	// with version 1 of CONSUME. If the queue has MaxDeliveries, the worker sends OutcomeBegun for every record.
+	FeatureSettings Features = 16384
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -172,7 +172,7 @@ var wireMatrix = map[wire.Op][]cell{
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
 	wire.OpRaft: notForClients(wire.OpRaft),
 	wire.OpDups: notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates),
-	wire.OpDeliver: notForClients(wire.OpDeliver), wire.OpSettled: notForClients(wire.OpSettled),
+	wire.OpDeliver: notForClients(wire.OpDeliver), wire.OpSettled: notForClients(wire.OpSettled), wire.OpSettings: notForClients(wire.OpSettings),
 }
 
 func TestMatrixOfFrames(t *testing.T) {

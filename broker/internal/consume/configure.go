@@ -60,17 +60,22 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	if err = a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &p.config) }); err != nil {
 		return changed, err
 	}
+	a.reconfigured(q.Consumer)
+	return changed, nil
+}
+
+// reconfigured tells the members of a consumer that it has other settings.
+func (a *Partition) reconfigured(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if g := a.groups[q.Consumer]; g != nil {
+	if g := a.groups[name]; g != nil {
 		for _, m := range g.members {
 			m.Client.Reconfigured()
 		}
 	}
-	return changed, nil
 }
 
-// plan decides about a CONSUME. If q has no settings, the consumer keeps its own. elsewhere is the result of Consumers.elsewhere.
+// plan decides about a CONSUME. elsewhere is the result of Consumers.elsewhere.
 func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
@@ -93,7 +98,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 		has = &elsewhere[0].Config
 	}
 	if has != nil {
-		keepSettings(&p.config, has)
+		p.config = merged(q, has)
 		p.changes = differences(has, &p.config)
 	}
 	taken := func(format string, args ...any) error {
@@ -116,20 +121,50 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
 		err = &raft.NotLeaderError{Group: a.part.Group}
 	}
+	if err == nil && p.changes != "" { // a new filter may match the subject that the queue keeps
+		err = checkLetterLoop(&p.config)
+	}
 	return p, err
 }
 
-// keepSettings gives a consumer that exists its own settings if the client has set none.
-func keepSettings(asked, has *wire.ConsumerConfig) {
-	if !hasSettings(asked) && asked.Kind == has.Kind {
-		filters := asked.Filters
-		*asked = *has
-		asked.Filters = filters
+// keptSettings returns the settings that a CONSUME leaves as they are. One without any setting keeps all.
+func keptSettings(q *wire.Consume) wire.SettingBits {
+	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all {
+		return all
 	}
+	return q.Keep
 }
 
-func hasSettings(c *wire.ConsumerConfig) bool {
-	return c.AckWait != 0 || c.MaxDeliveries != 0 || len(c.Backoff) > 0 || c.DeadLetter != "" || c.Expire != 0
+// merged returns the settings that an existing consumer has after a CONSUME.
+func merged(q *wire.Consume, has *wire.ConsumerConfig) wire.ConsumerConfig {
+	c, keep := q.Config, keptSettings(q)
+	if keep&wire.SettingAckWait != 0 {
+		c.AckWait = has.AckWait
+	}
+	if keep&wire.SettingMaxDeliveries != 0 {
+		c.MaxDeliveries = has.MaxDeliveries
+	}
+	if keep&wire.SettingBackoff != 0 {
+		c.Backoff = has.Backoff
+	}
+	if keep&wire.SettingDeadLetter != 0 {
+		c.DeadLetter = has.DeadLetter
+	}
+	if keep&wire.SettingExpire != 0 {
+		c.Expire = has.Expire
+	}
+	return c
+}
+
+// checkLetterLoop returns an error if a queue would get its own dead letters.
+func checkLetterLoop(c *wire.ConsumerConfig) error {
+	for _, f := range c.Filters {
+		if c.DeadLetter != "" && wire.Match(f, c.DeadLetter) {
+			return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+				"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", c.DeadLetter, f)}
+		}
+	}
+	return nil
 }
 
 // differences names the settings that differ, with both values. It returns "" if none does.

@@ -43,7 +43,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new.
-	inherits := q.Config.Kind == wire.KindQueue && !hasSettings(&q.Config) || q.Start.From != wire.FromFirst
+	inherits := q.Config.Kind == wire.KindQueue && keptSettings(q) != 0 || q.Start.From != wire.FromFirst
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(

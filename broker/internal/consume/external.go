@@ -123,6 +123,7 @@ func (a *Partition) TakesNotes() error { return a.consumers.AllRead(cluster.Form
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
 // there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
+	defer a.reconfigured(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
 		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })

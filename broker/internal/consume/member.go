@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -28,7 +29,8 @@ type Client interface {
 	Recall()
 	// Warn sends an error after which the member goes on.
 	Warn(err *wire.Error)
-	// Reconfigured says that the consumer has other settings. The client then calls Member.Authorize.
+	// Reconfigured says that the consumer has other settings. The client then calls Member.Authorize and
+	// Member.AdoptSettings.
 	Reconfigured()
 	// Evict ends the member.
 	Evict(err error)
@@ -101,6 +103,19 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), m.budget <= 0
 	g.joinQueueLocked(m)
 	return false, nil
+}
+
+// AdoptSettings returns the settings of the member's queue; ok is false if it has none. The caller must send them to
+// its client, because the queue counts on the client to follow them (see wire.FeatureSettings).
+func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	if m.gone || m.group.queue == nil {
+		return s, false
+	}
+	c := &m.group.consumer.Config
+	m.worker.ReportsAll = c.MaxDeliveries > 0
+	return wire.Settings{AckWait: cmp.Or(c.AckWait, consumers.DefaultAckWait), MaxDeliveries: c.MaxDeliveries}, true
 }
 
 // Leave ends the member. lost: its connection has ended, or it was silent for too long.
@@ -196,11 +211,7 @@ func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
 	if err := wire.ValidSubject(dead); err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(q.Config.Filters, func(f string) bool { return wire.Match(f, dead) }); i >= 0 {
-		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-			"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", dead, q.Config.Filters[i])}
-	}
-	return p, nil
+	return p, checkLetterLoop(&q.Config)
 }
 
 // leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.
@@ -208,6 +219,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	if g.queue != nil {
 		g.queue.Leave(&m.worker, lost, nowMs(), &g.partition.commands)
+		g.buryLocked() // also if this was the last worker
 	}
 	g.noteSkippedLocked()
 	g.partition.flushLocked()

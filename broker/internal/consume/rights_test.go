@@ -114,7 +114,7 @@ func TestJoinTellsWhatItChanges(t *testing.T) {
 		{"jobs.>", []client.QueueOption{client.AckWait(time.Minute), client.DeadLetter("dead.jobs")}, ""},
 		{"jobs.>", nil, ""},
 		{"jobs.a", nil, `joining changes consumer "workers": the filter from ["jobs.>"] to ["jobs.a"]`},
-		{"jobs.a", []client.QueueOption{client.AckWait(5 * time.Minute)}, `joining changes consumer "workers": AckWait from 1m0s to 5m0s, DeadLetter from "dead.jobs" to ""`},
+		{"jobs.a", []client.QueueOption{client.AckWait(5 * time.Minute), client.DeadLetter("")}, `joining changes consumer "workers": AckWait from 1m0s to 5m0s, DeadLetter from "dead.jobs" to ""`},
 	} {
 		if changed, err := s.join(team, "workers", step.filter, step.options...); err != nil || changed != step.changed {
 			t.Fatalf("the change is %q, %v; want %q", changed, err, step.changed)

@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -80,6 +81,28 @@ func TestLogServiceQueue(t *testing.T) {
 	}
 	letter := Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "dead", Start: FromFirst()}), 2)[1]
 	if string(letter.Value) != "0" || !slices.ContainsFunc(letter.Headers, func(h *logv1.Header) bool { return string(h.Value) == "broken" }) {
+		t.Errorf("the dead letter is %v", letter)
+	}
+}
+
+// A job whose workers vanish becomes a dead letter. Each worker sets one setting, and the queue keeps the other.
+func TestLogServiceJobKillsWorkers(t *testing.T) {
+	c := LogClient(t, StartNode(t, t.TempDir()))
+	ProduceTo(t, c, "dead", "")
+	ProduceTo(t, c, "jobs", "poison")
+	for _, settings := range []*logv1.QueueSettings{{DeadLetter: "dead"}, {MaxDeliveries: 2}} {
+		ctx, crash := context.WithCancel(Short(t))
+		s, err := c.ConsumeStream(ctx)
+		if err == nil {
+			err = s.Send(&logv1.ConsumeStreamRequest{Queue: "workers", Filter: "jobs", QueueSettings: settings})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		Next(t, s, 1)
+		crash()
+	}
+	if letter := Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "dead", Start: FromFirst()}), 2)[1]; string(letter.Value) != "poison" {
 		t.Errorf("the dead letter is %v", letter)
 	}
 }

@@ -110,7 +110,17 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	if lost {
 		s.out = wire.Ownership{Change: wire.OwnershipLost}.AppendTo(s.output(), corr)
 	}
+	m.sendSettings()
 	return nil
+}
+
+// sendSettings tells a worker the settings of its queue.
+func (m *consumption) sendSettings() {
+	if s := m.session; s.features&wire.FeatureSettings != 0 {
+		if settings, ok := m.member.AdoptSettings(); ok {
+			s.out = settings.AppendTo(s.output(), m.corr)
+		}
+	}
 }
 
 // post has the loop call do, unless the conversation has ended.
@@ -134,7 +144,10 @@ func (m *consumption) fail(err error) {
 }
 
 // Reconfigured implements Client.
-func (m *consumption) Reconfigured() { m.post(m.recheck) }
+func (m *consumption) Reconfigured() {
+	m.post(m.recheck)
+	m.post(m.sendSettings)
+}
 
 // Warn implements Client.
 func (m *consumption) Warn(err *wire.Error) {

@@ -99,7 +99,7 @@ func (s *session) handle(f wire.Frame) (err error) {
 		}
 	case wire.OpConsume:
 		var q wire.Consume
-		if err = q.Decode(f.Body); err == nil {
+		if err = q.DecodeVersion(f.Body, f.Version); err == nil {
 			err = s.consume(f.Corr, &q)
 		}
 	case wire.OpSub:

@@ -219,7 +219,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
-		wire.FeatureRates | wire.FeatureDelays)
+		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -265,6 +265,8 @@ func (s *session) knowsVersion(f wire.Frame) bool {
 		return s.features&wire.FeatureWatch != 0
 	case wire.OpSub:
 		return s.knowsReplicas()
+	case wire.OpConsume:
+		return s.features&wire.FeatureSettings != 0
 	case wire.OpConsumed, wire.OpCredit:
 		return s.knowsConsumers()
 	case wire.OpCreate:

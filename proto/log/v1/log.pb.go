@@ -1165,16 +1165,17 @@ func (x *ConsumeStreamRequest) GetPositionsInterval() *durationpb.Duration {
 	return nil
 }
 
-// QueueSettings belong to a queue, and not to a program.
+// QueueSettings belong to a queue, and not to a program. An existing queue keeps the settings that are absent, 0 or empty here.
+// The defaults are those of a new queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long a program may take for a record. Then another program gets it. Default 30 s.
 	AckWait *durationpb.Duration `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
-	// How often the queue delivers a record before it becomes a dead letter. 0: for ever.
+	// How often the queue delivers a record before it becomes a dead letter. Default: for ever.
 	MaxDeliveries uint32 `protobuf:"varint,2,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
 	// How long the queue waits after the first, second and each later failure of a record. The last one repeats. Default 1 s.
 	Backoff []*durationpb.Duration `protobuf:"bytes,3,rep,name=backoff,proto3" json:"backoff,omitempty"`
-	// Subject under which the queue publishes dead letters. A stream must capture it. Empty: the queue drops these records.
+	// Subject under which the queue publishes dead letters. A stream must capture it. By default the queue drops these records.
 	DeadLetter    string `protobuf:"bytes,4,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
