@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,8 +59,13 @@ func (g *group) bury() {
 			return
 		}
 		a.mu.Unlock()
+		// The next leader must know that these records are dead. Otherwise it would redeliver one that has a dead letter.
+		if a.Command(func(*consumers.Commands) {}) != nil {
+			g.buryLater()
+			return
+		}
 		for _, d := range dead {
-			err := a.publishDead(g.consumer.Name, subject, d)
+			err := a.publishDead(g.consumer, subject, d)
 			if gap := replica.Unread(err); gap.Final() {
 				if g.loseDead(gap) {
 					break
@@ -70,13 +76,7 @@ func (g *group) bury() {
 				a.part.YieldIfDamaged(err)
 				a.consumers.Log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
 					zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
-				time.AfterFunc(deadRetry, func() {
-					a.mu.Lock()
-					defer a.mu.Unlock()
-					g.burying = false
-					g.buryLocked()
-					g.closeUnusedLocked()
-				})
+				g.buryLater()
 				return
 			}
 			a.mu.Lock()
@@ -88,6 +88,33 @@ func (g *group) bury() {
 			a.mu.Unlock()
 		}
 	}
+}
+
+func (g *group) buryLater() {
+	time.AfterFunc(deadRetry, func() {
+		g.partition.mu.Lock()
+		defer g.partition.mu.Unlock()
+		g.burying = false
+		g.buryLocked()
+		g.closeUnusedLocked()
+	})
+}
+
+// buryOne makes one record a dead letter and finishes it, also if the queue has no worker.
+func (a *Partition) buryOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
+	if err := a.publishDead(c, subject, d); err != nil {
+		return err
+	}
+	if err := a.Command(func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }); err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g := a.groups[c.Name]; g != nil && g.consumer == c && g.queue != nil {
+		g.queue.Drop(d.Offset, &a.commands)
+		g.pumpLocked()
+	}
+	return nil
 }
 
 // loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can be told of that.
@@ -108,9 +135,12 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 
 // publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If the stream has not kept
 // the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
-func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) error {
+//
+// Each part of the letter has an ID, so a repetition stores nothing. A seek gives the consumer a new ID, and its records
+// can become dead letters again.
+func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
-		a.consumers.Log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", consumer),
+		a.consumers.Log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", c.Name),
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
@@ -120,7 +150,7 @@ func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) erro
 	}
 	stream, partition, offset := a.part.Stream().Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
 	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
-		header("Tidewire-Offset", offset), header("Tidewire-Consumer", consumer), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
+		header("Tidewire-Offset", offset), header("Tidewire-Consumer", c.Name), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
 		header("Tidewire-Reason", d.Reason)}
 	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
@@ -129,7 +159,9 @@ func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) erro
 	ctx, cancel := context.WithTimeout(a.consumers.Ctx, base.RequestTimeout)
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
-		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], nil) // the key chooses one partition for both
+		// After a restore from a backup, another record can have the offset, so the ID has the time too.
+		id := wire.IDOf(fmt.Sprintln("dead letter", subject, a.part.Stream().ID, a.part.Number, c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
+		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses one partition for both
 	}
 	return err
 }

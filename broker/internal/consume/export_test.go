@@ -16,6 +16,8 @@ func (a *Partition) Groups() map[string]*group { return a.groups }
 func (a *Partition) Mu() *sync.Mutex           { return &a.mu }
 func (a *Partition) State() *consumers.State   { return &a.state }
 
+var PublishDead = (*Partition).publishDead
+
 type ConsumersRequest = consumersRequest
 
 const CountBytes = countBytes

@@ -27,6 +27,7 @@ func (a *Partition) Opened() {
 	defer a.mu.Unlock()
 	a.open = true
 	a.inheritLocked()
+	a.resumeLettersLocked()
 }
 
 // inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.

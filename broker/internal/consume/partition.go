@@ -88,6 +88,7 @@ func (a *Partition) Lead(leads bool) {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
 	}
 	a.inheritLocked()
+	a.resumeLettersLocked()
 }
 
 // resetLocked ends all members with err. What they had not settled comes again.

@@ -124,7 +124,6 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 // reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
 func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
-	one := consumers.Range{Start: d.Offset, End: d.Offset + 1}
 	a.mu.Lock()
 	now := a.state.Consumer(s.Name)
 	open := now != nil && d.Offset < s.High && now.Next(d.Offset) == d.Offset
@@ -146,17 +145,5 @@ func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	if c.Check {
 		return nil
 	}
-	if err := a.publishDead(s.Name, s.Config.DeadLetter, d); err != nil {
-		return err
-	}
-	if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Done(now.ID, one) }); err != nil {
-		return err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if g := a.groups[s.Name]; g != nil && g.queue != nil {
-		g.queue.Drop(d.Offset, &a.commands)
-		g.pumpLocked()
-	}
-	return nil
+	return a.buryOne(now, s.Config.DeadLetter, d)
 }

@@ -39,7 +39,13 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if st := en.LatestOf(p); st.Restoring {
 		return restoringError(st)
 	}
-	return en.publishOwn(ctx, p, r.Batch, r.ID, nil)
+	for {
+		err := en.publishOwn(ctx, p, r.Batch, r.ID, nil)
+		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is on its way
+		if !waits || ctx.Err() != nil || !en.Pause(undecided.RetryAfter) {
+			return err
+		}
+	}
 }
 
 // PublishUnlessNewer publishes a batch of one record that the node has made, in a partition that it leads. It stores nothing if a record with the

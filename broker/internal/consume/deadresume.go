@@ -1,0 +1,59 @@
+package consume
+
+import (
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// A leader may stop after it has published a dead letter, and before it has finished the record. The next leader
+// publishes the letter again, and its ID makes that harmless. But partitions forget IDs, so the new leader does this at
+// once, and does not wait for a worker.
+
+// resumeLettersLocked begins to publish the dead letters that an earlier leader has left.
+func (a *Partition) resumeLettersLocked() {
+	if !a.leads || !a.open {
+		return
+	}
+	for _, c := range a.state.Consumers() {
+		if dead := slices.DeleteFunc(c.Failures(), func(f consumers.Failure) bool { return !f.Rejected }); len(dead) > 0 {
+			a.consumers.Requests.Go(func() { a.resumeLetters(c, dead) })
+		}
+	}
+}
+
+func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failure) {
+	for _, f := range dead {
+		for offset := f.Offset; offset < f.Offset+f.Count; {
+			err := a.resumeLetter(c, consumers.Dead{Offset: offset, Deliveries: f.Deliveries, Reason: f.Reason})
+			if err == nil || replica.Unread(err).Final() { // the next worker is told of a loss
+				offset++
+				continue
+			}
+			a.consumers.Log.Warn("a dead letter of an earlier leader cannot be published yet", zap.String("consumer", c.Name),
+				zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", offset), zap.Error(err))
+			if !a.consumers.Pause(deadRetry) {
+				return
+			}
+		}
+	}
+}
+
+// resumeLetter does nothing if this node does not lead, or if the queue does not need the record any more.
+func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
+	a.mu.Lock()
+	open, config := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset, c.Config
+	a.mu.Unlock()
+	if !open || a.part.Gone.Load() {
+		return nil
+	}
+	rec, err := a.part.Record(d.Offset)
+	if err != nil || rec == nil || !base.Matches(config.Filters, rec.Subject) {
+		return err
+	}
+	return a.buryOne(c, config.DeadLetter, d)
+}
