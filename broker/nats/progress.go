@@ -73,10 +73,11 @@ type progress struct {
 	storing     chan func() // gives the end of the store that is under way; nil: there is none
 }
 
-// whenKept calls f when everything that was done before is stored. f keeps so many bytes. It returns false if there is no room for them.
+// whenKept calls f when everything that was done before is stored. If nothing has changed, a majority still confirms
+// that this node leads. f keeps so many bytes. It returns false if there is no room for them.
 func (k *consumer) whenKept(bytes int64, f func()) bool {
 	p := &k.progress
-	if some, _ := k.ledger.Unsaved(false); !some && p.storing == nil {
+	if !k.ledger.Saves() {
 		f()
 	} else if len(p.answers) > 0 && k.state.Take(bytes) != nil {
 		return false

@@ -3,6 +3,7 @@ package consume
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -21,6 +22,7 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 		return nil
 	}
 	m.received++
+	a.committing = a.committing || c.Outcome == wire.OutcomeDone
 	held := false
 	switch g := m.group; {
 	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number:
@@ -65,7 +67,8 @@ func (a *Partition) flush() {
 	for {
 		a.mu.Lock()
 		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
-		answers = answers[:0]
+		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0 // only the leader notes that a job begins or is extended
+		answers, a.committing = answers[:0], false
 		for _, m := range a.settling {
 			m.settling = false
 			answers = append(answers, settlement{m, m.received})
@@ -78,8 +81,8 @@ func (a *Partition) flush() {
 			return
 		}
 		var err error
-		for i := 0; i < len(entries) && err == nil; i++ {
-			err = a.part.Raft.Control(entries[i])
+		if needsMajority {
+			err = a.replicate(entries)
 		}
 		for _, w := range waiting {
 			w <- err
@@ -97,6 +100,31 @@ func (a *Partition) flush() {
 		}
 		a.mu.Unlock()
 	}
+}
+
+// replicate returns when a majority has the result of the entries. If they change nothing, it appends nothing to the
+// log, and a majority confirms instead that the state is current. Only flush calls it, so no other entry is on its way.
+func (a *Partition) replicate(entries [][]byte) error {
+	if !a.changedBy(entries) {
+		if a.part.Confirm(a.consumers.Ctx) != nil {
+			return a.part.NotLeader()
+		}
+		if !a.changedBy(entries) { // Confirm may have applied the entries of another leader
+			return a.part.CheckLeads()
+		}
+	}
+	for _, entry := range entries {
+		if err := a.part.Raft.Control(entry); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *Partition) changedBy(entries [][]byte) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.ContainsFunc(entries, a.state.Changes)
 }
 
 // failed ends all members after their commands were not replicated, as the groups have gone on without them.

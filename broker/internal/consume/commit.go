@@ -95,13 +95,10 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		defer a.Claim(r.Name)()
 	}
 	a.mu.Lock()
-	stores, err := a.decideOffsetLocked(r, q, answer)
+	err := a.decideOffsetLocked(r, q, answer)
 	a.mu.Unlock()
-	switch {
-	case err != nil || r.Action == fetchOffset || !answer.Done:
+	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
-	case !stores:
-		return a.part.Confirm(ctx)
 	}
 	var refused error
 	err = a.Command(func(out *consumers.Commands) {
@@ -120,31 +117,30 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	return refused
 }
 
-// decideOffsetLocked fills in the answer, and reports whether the request changes the state.
-func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) (stores bool, err error) {
+// decideOffsetLocked fills in the answer.
+func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	st, c := a.part.Stream(), a.state.Consumer(r.Name)
 	answer.Has = storedScope(st, c)
 	switch {
 	case !a.leads, c == nil && a.inheriting:
-		return false, a.part.NotLeader()
+		return a.part.NotLeader()
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
-		return false, errTaken(r.Name)
+		return errTaken(r.Name)
 	case c != nil && !c.Committed && !base.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
-		return false, errTaken(r.Name)
+		return errTaken(r.Name)
 	case r.Action == fetchOffset:
 		if answer.Done = true; c != nil {
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
 		}
-		return false, nil
+		return nil
 	case r.Action == removeOffset && c == nil:
 		answer.Done = true
-		return false, nil
+		return nil
 	}
-	if answer.Done = c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has); !answer.Done || r.Action == removeOffset {
-		return answer.Done, nil
+	if answer.Done = c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has); answer.Done && r.Action == commitOffset {
+		a.noteCommitLocked(r.Name, r.Alone)
 	}
-	a.noteCommitLocked(r.Name, r.Alone)
-	return c == nil || !c.Committed || c.Floor != q.Offset || c.Metadata != string(q.Metadata) || !fitsCommit(&c.Config, q.Reads), nil
+	return nil
 }
 
 func errTaken(name string) error {

@@ -45,6 +45,8 @@ type Partition struct {
 	madeFor  map[string][]uint64                      // by the name of the consumer; see startOf
 	commits  map[string]lastCommit                    // by the name of the consumer
 
+	committing bool // a member in settling has committed or acked
+
 	inheritance
 }
 

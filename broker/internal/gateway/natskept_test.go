@@ -348,3 +348,19 @@ func TestNATSPushBeginsAfterAnswer(t *testing.T) {
 		t.Errorf("got %q", text)
 	}
 }
+
+func TestNATSRepeatedAckAndCreateAppendNothing(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	orders(t, n)
+	w := workerAt(t, n)
+	w.make("billing", `"durable_name":"billing"`)
+	ack := w.take("billing", "1.1.1")
+	w.answer(ack, "+ACK")
+	group := ReplicaOn(t, n, n.Catalog.State().Living()[0]).Raft.Group()
+	before := group.Applied()
+	w.make("billing", `"durable_name":"billing"`)
+	if w.answer(ack, "+ACK"); group.Applied() != before {
+		t.Errorf("the log has grown from entry %d to %d", before, group.Applied())
+	}
+}

@@ -52,6 +52,9 @@ func (l *Ledger) Unsaved(eager bool) (some, urgent bool) {
 	return l.saves && l.changed, l.saves && (l.urgent || eager && len(l.update.Acked) > 0)
 }
 
+// Saves reports whether the cluster remembers the consumer.
+func (l *Ledger) Saves() bool { return l.saves }
+
 // From returns the offset below which all records are finished.
 func (l *Ledger) From() uint64 { return l.from }
 

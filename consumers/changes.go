@@ -1,0 +1,46 @@
+package consumers
+
+import (
+	"bytes"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Changes reports whether Apply may change the state with a control entry. If not, the entry need not be stored.
+func (s *State) Changes(data []byte) bool {
+	d := decoder{b: data}
+	same := d.byte() == version
+	for same && len(d.b) > 0 {
+		same = s.has(&d)
+	}
+	return !same || d.err != nil
+}
+
+// has reads a command, and reports whether the state has its result already. It knows the commands that clients repeat.
+func (s *State) has(d *decoder) bool {
+	switch op := d.byte(); op {
+	case opConfigure, opNoted:
+		c, _, config := s.byName[d.string()], d.number(), d.config()
+		return c != nil && bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) && (op == opConfigure || d.string() == c.Note)
+	case opCommit:
+		c, offset, metadata := s.byName[d.string()], d.number(), d.string()
+		return c != nil && c.Config.Kind == wire.KindPositions && c.Committed && c.Floor == offset && c.Metadata == metadata &&
+			len(c.done)+len(c.failed) == 0
+	case opMark:
+		c, mark := s.byID[d.number()], d.string()
+		return c != nil && c.Mark == mark
+	case opDone:
+		c, start, count := s.byID[d.number()], d.number(), d.number()
+		return c != nil && c.next(start) >= start+count
+	case opFailed:
+		c, f := s.byID[d.number()], d.failure(0)
+		if c == nil || f.end() <= c.Floor {
+			return false
+		}
+		from := max(f.Offset, c.Floor)
+		f.Offset, f.Count = from, f.end()-from
+		stored := c.failure(from)
+		return stored != nil && *stored == f
+	}
+	return false
+}
