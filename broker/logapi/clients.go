@@ -22,9 +22,13 @@ const (
 
 // key tells callers apart. Callers with the same key share a client, so that their records share batches, and the cluster needs to remember
 // few producers.
-type key struct {
-	name, token string
-	host        netip.Addr
+type key auth.Identity
+
+// keyOf drops only the caller's port. The shared client acts with one identity, so a caller with another certificate
+// must not use it: either certificate can expire or be revoked alone.
+func keyOf(id auth.Identity) key {
+	id.Remote, id.Expires = netip.AddrPortFrom(id.Remote.Addr(), 0), id.Expires.UTC()
+	return key(id)
 }
 
 // shared is a client for all calls with the same key.
@@ -49,7 +53,7 @@ type clients struct {
 
 // acquire returns the client for a caller. The caller of acquire calls release when it does not need the client any more.
 func (c *clients) acquire(ctx context.Context, id *auth.Identity) (_ *client.Client, release func(), err error) {
-	k := key{id.Name, id.Token, id.Remote.Addr()}
+	k := keyOf(*id)
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
