@@ -58,21 +58,11 @@ const strangers = auth.Everyone
 
 // laneOf returns the lane of a call. It does not wait.
 func (s *Server) laneOf(conn net.Conn, authorization []string) lane {
-	callers, knows := s.cfg.Callers.(interface {
-		Claimed(id auth.Identity, header string) (name string, needed bool)
-	})
-	if !knows {
-		return s.lane
-	}
-	var id auth.Identity
-	if known, ok := conn.(interface{ Identity() auth.Identity }); ok {
-		id = known.Identity()
-	}
-	name, needed := callers.Claimed(id, strings.Join(authorization, ","))
+	name, known := s.claimed(identityOf(conn), authorization)
 	key := strangers
 	if tabs := usage.Of(s.cfg.Node).Meter(name).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
-	} else if name != "" || !needed {
+	} else if known {
 		return s.lane
 	}
 	own, ok := s.lanes.Load(key)

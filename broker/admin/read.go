@@ -32,7 +32,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.CodecV2.Unmarshal(data, v)
 }
 
-// reads returns the service with handlers that decode the requests.
+// reads returns the service with handlers that decode the requests of known callers.
 func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 	service.Methods = slices.Clone(service.Methods)
 	for i := range service.Methods {
@@ -41,8 +41,11 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 		m.Handler = func(srv any, ctx context.Context, take func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 			return handle(srv, ctx, func(request any) error {
 				began := time.Now()
-				err := s.status(method, nil, callOf(ctx).receive(take, request.(proto.Message), time.After(defaultDeadline)))
-				if err != nil {
+				err := s.authenticate(ctx, method)
+				if err == nil {
+					err = callOf(ctx).receive(take, request.(proto.Message), time.After(defaultDeadline))
+				}
+				if err = s.status(method, nil, err); err != nil {
 					s.observe(ctx, method, began, err)
 				}
 				return err

@@ -46,6 +46,10 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		answer(w, http.StatusNotFound, failure{Message: "the console has no such call: if the node has a new version, load the page again"})
 		return
 	}
+	if err := c.admin.Authenticate(r.Context(), conn, []string{r.Header.Get("Authorization")}, call.method); err != nil {
+		fail(w, status.Convert(err))
+		return
+	}
 	request := call.request()
 	held := c.memory.Transit.Open()
 	defer held.Close()

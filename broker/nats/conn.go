@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
@@ -53,6 +54,8 @@ type conn struct {
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
 	rules    any // those by which rights were last looked at
+
+	validBy atomic.Pointer[cluster.Access] // the tokens and revocations by which the identity was last valid
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer
@@ -163,6 +166,9 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 		}
 		n, err := next(b[used:], o)
 		if errors.Is(err, protocol.ErrShort) {
+			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.node.Secure() {
+				return used, errAuthorization // before the buffer grows for the payload
+			}
 			*need = n
 			return used, nil
 		}

@@ -49,6 +49,21 @@ func (c *conn) mayLookAt(k *consumer) error {
 	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
+// revoked reports whether the client's token or certificate is revoked. Such a client gets no message while it waits
+// for recheck to end its connection. The clients of another node are checked there.
+func (c *conn) revoked() bool {
+	if c.open || c.inside || c.route != nil {
+		return false
+	}
+	if now := c.server.node.Catalog().CurrentAccess(); c.validBy.Load() != now {
+		if _, err := c.server.node.Valid(&c.identity); err != nil {
+			return true
+		}
+		c.validBy.Store(now)
+	}
+	return false
+}
+
 // mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
 // to JetStream or an ack tells of the records of its stream. In a short inbox, only the answers to the client itself need no right.
 func (s *subscription) mayGet(m *message) bool {

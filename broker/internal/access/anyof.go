@@ -38,7 +38,7 @@ func (gd *Guard) Claimed(id auth.Identity, header string) string {
 			return ""
 		}
 	}
-	if rules := gd.Rules(); Identified(&id) != nil || rules != nil && rules.Valid(&id, time.Now()) != nil {
+	if gd.Known(&id) != nil || gd.Valid(&id, time.Now()) != nil {
 		return ""
 	}
 	return id.Name

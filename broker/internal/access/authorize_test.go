@@ -13,13 +13,13 @@ import (
 // An expired token is like a revoked one.
 func TestExpiredToken(t *testing.T) {
 	now := time.Now()
-	a := &Rules{Access: &cluster.Access{Tokens: []cluster.Token{{ID: "a", Expires: now.UnixMilli()}}}}
+	a := &cluster.Access{Tokens: []cluster.Token{{ID: "a", Expires: now.UnixMilli()}}}
 	for id, valid := range map[string]bool{"": true, "a": false, "b": false} {
-		if err := a.Valid(&auth.Identity{Token: id}, now); (err == nil) != valid {
+		if err := validIn(a, &auth.Identity{Token: id}, now); (err == nil) != valid {
 			t.Errorf("%q: %v", id, err)
 		}
 	}
-	if err := a.Valid(&auth.Identity{Token: "a"}, now.Add(-time.Millisecond)); err != nil {
+	if err := validIn(a, &auth.Identity{Token: "a"}, now.Add(-time.Millisecond)); err != nil {
 		t.Error(err)
 	}
 }

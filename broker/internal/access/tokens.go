@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -100,9 +101,17 @@ func (gd *Guard) bearer(ctx context.Context, id *auth.Identity, header string) e
 var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 	Message: "this node cannot check the token at present, as most other nodes do not answer: connect to another node, or again in a moment"}
 
-// Valid returns an error if the client's token or certificate was revoked or has expired.
-func (a *Rules) Valid(id *auth.Identity, now time.Time) error {
-	if err := revoked(a.Access, id); err != nil {
+// Valid returns an error if the client's token or certificate was revoked or has expired. It asks the catalog, as
+// Identify does: Rules follows a moment later, and may lack a new token. It returns nil while there are no Rules.
+func (gd *Guard) Valid(id *auth.Identity, now time.Time) error {
+	if gd.Rules() == nil {
+		return nil
+	}
+	return validIn(gd.Catalog.State().CurrentAccess(), id, now)
+}
+
+func validIn(a *cluster.Access, id *auth.Identity, now time.Time) error {
+	if err := revoked(a, id); err != nil {
 		return err
 	}
 	if !id.Expires.IsZero() && now.After(id.Expires) {
@@ -120,6 +129,16 @@ func (a *Rules) Valid(id *auth.Identity, now time.Time) error {
 		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
 	}
 	return nil
+}
+
+// Accepts returns an error unless a new connection may use an identity that a TLS handshake or a gateway has verified.
+// A gateway reconnects with the same identity after a revocation. Its token may also be newer than this node's catalog,
+// so a missing token is ErrToken, as in Identify.
+func (gd *Guard) Accepts(id *auth.Identity) error {
+	if id.Token != "" && gd.Catalog.State().CurrentAccess().Token(id.Token) == nil {
+		return ErrToken
+	}
+	return cmp.Or(gd.Known(id), gd.Valid(id, time.Now()))
 }
 
 // Certified makes id that of the holder of a certificate, which a TLS handshake has verified.

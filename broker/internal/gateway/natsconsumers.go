@@ -36,10 +36,8 @@ func (a natsNode) LastingRights(id auth.Identity) nats.Rights {
 	}
 	guard, known := a.gateways.guard, new(access.Answers)
 	return func(action auth.Action, resource string, subjects ...string) error {
-		if rules := guard.Rules(); rules != nil {
-			if err := rules.Valid(&id, time.Now()); err != nil {
-				return err
-			}
+		if err := guard.Valid(&id, time.Now()); err != nil {
+			return err
 		}
 		return guard.Decide(known, &id, action, resource, subjects)
 	}

@@ -236,7 +236,7 @@ func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
 	if now == nil {
 		return nil, nil
 	}
-	return now, a.gateways.guard.Unknown(id, now.Valid(id, time.Now()))
+	return now, a.gateways.guard.Unknown(id, a.gateways.guard.Valid(id, time.Now()))
 }
 
 // Rights implements nats.Node.

@@ -75,7 +75,7 @@ func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
 		s = d.api.HTTPConn(c)
 		d.services.Store(c, s)
 	}
-	x := &exchange{env: d.env, conn: c, log: s.(service), w: w, r: r, held: d.env.Memory.Transit.Open()}
+	x := &exchange{env: d.env, api: d.api, conn: c, log: s.(service), w: w, r: r, held: d.env.Memory.Transit.Open()}
 	defer x.held.Close()
 	if err := x.serve(); err != nil {
 		x.fail(x.failureOf(err))

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -26,6 +27,7 @@ const bodyTime = time.Minute
 // exchange is one request with its answer.
 type exchange struct {
 	env  *base.Env
+	api  *admin.Server
 	conn net.Conn
 	log  service
 	w    http.ResponseWriter
@@ -87,8 +89,11 @@ func (b *body) Read(p []byte) (int, error) {
 	return 0, malformed("the body has not arrived whole: %v", err)
 }
 
-// value returns the body as the value of one record.
-func (x *exchange) value() ([]byte, error) {
+// value returns the body as the value of one record, for a call of method. It reads nothing from an unknown sender.
+func (x *exchange) value(method string) ([]byte, error) {
+	if err := x.api.Authenticate(x.ctx, x.conn, x.r.Header.Values("Authorization"), method); err != nil {
+		return nil, err
+	}
 	from, err := x.body(wire.MaxBatch, "a record has room in 1 MiB, with its subject, key and headers")
 	if err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ func publish(x *exchange) error {
 		return err
 	}
 	m.Subject, m.Headers = x.path[0], withTrace(m.Headers, x.trace())
-	if m.Value, err = x.value(); err != nil {
+	if m.Value, err = x.value(logv1.LogService_Produce_FullMethodName); err != nil {
 		return err
 	}
 	got, err := call[*logv1.ProduceResponse](x, logv1.LogService_Produce_FullMethodName, &logv1.ProduceRequest{Message: m})

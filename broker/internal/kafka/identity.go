@@ -36,8 +36,8 @@ func (c *conn) valid() error {
 		return nil
 	}
 	err := guard.Known(&c.id)
-	if rules := guard.Rules(); err == nil && rules != nil {
-		err = rules.Valid(&c.id, time.Now())
+	if err == nil {
+		err = guard.Valid(&c.id, time.Now())
 	}
 	return guard.Unknown(&c.id, err)
 }

@@ -31,6 +31,7 @@ const (
 
 // traffic serves what has arrived. It must serve every whole frame, or give way: gnet does not call again for the same bytes.
 func (s *session) traffic() {
+	s.endIfRevoked()
 	if s.state >= stateClosing {
 		s.discard()
 		return

@@ -48,6 +48,7 @@ func (s *session) flush() {
 	if s.state == stateClosed {
 		return
 	}
+	s.endIfRevoked()
 	s.flushAcks()
 	s.touched = false // flushAcks touches
 	if s.state >= stateClosing {

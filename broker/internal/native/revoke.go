@@ -17,13 +17,28 @@ func (s *session) checkAccess(now time.Time) {
 	if rules == nil || s.state != stateReady && s.state != stateDraining {
 		return
 	}
-	if err := rules.Valid(&s.identity, now); err != nil {
+	if err := s.server.guard.Valid(&s.identity, now); err != nil {
 		s.fatal(s.unknown(err))
 		return
 	}
 	if s.checked != rules && s.server.guard.ByRules() {
 		s.checked = rules
 		s.recheckAll(slices.Collect(maps.Keys(s.conversations)))
+	}
+}
+
+// endIfRevoked ends the connection if a change of the rules has revoked the client's token or certificate. It runs
+// before the session reads or writes, so nothing passes between a revocation and the next sweep.
+func (s *session) endIfRevoked() {
+	rules := s.server.guard.Rules()
+	if rules == s.validBy || s.state != stateReady && s.state != stateDraining {
+		return
+	}
+	s.validBy = rules
+	if err := s.server.guard.Valid(&s.identity, time.Now()); err != nil {
+		s.flushAcks()
+		s.out = s.out[:0] // it may have records from after the revocation
+		s.fatal(s.unknown(err))
 	}
 }
 

@@ -60,6 +60,7 @@ type session struct {
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
 	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
 	checked    *access.Rules  // the rules by which open conversations were last checked
+	validBy    *access.Rules  // the rules by which the identity was last checked
 	frameLimit int            // the largest Length that the client takes
 	features   wire.Features  // those that both sides have
 	promised   promise
@@ -157,14 +158,14 @@ func (s *session) hello(f wire.Frame) error {
 	return s.welcome(&h)
 }
 
-// authenticate finds out who the client is. A certificate has said it before HELLO.
+// authenticate finds out who the client is. A certificate or a gateway has said it before HELLO.
 func (s *session) authenticate(h *wire.Hello) error {
 	switch h.Mechanism {
 	case wire.MechanismToken:
 		return s.server.guard.Identify(&s.identity, string(h.Credentials))
 	case "":
 		if s.server.Certs != nil {
-			return s.server.guard.Known(&s.identity)
+			return s.server.guard.Accepts(&s.identity)
 		}
 		return nil
 	}
