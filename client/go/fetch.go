@@ -106,6 +106,11 @@ func (c *Client) read(ctx context.Context, st *stream, m *wire.Fetch) (*part, er
 			if err = c.sleep(ctx, attempt, 0); err == nil {
 				continue
 			}
+		case errors.Is(err, ErrAuth): // final if no other node accepts the client either
+			if _, lockedOut := c.main(ctx); lockedOut != nil {
+				return nil, lockedOut
+			}
+			fallthrough
 		default:
 			err = c.retry(ctx, attempt, false, err)
 		}
