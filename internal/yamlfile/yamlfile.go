@@ -11,13 +11,11 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
+	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 
 	"github.com/tidewire/tidewire/internal/plaintext"
 )
-
-// maxDepth limits nesting, because the parser is recursive.
-const maxDepth = 64
 
 // Mistake says why a file is not YAML.
 type Mistake struct {
@@ -58,15 +56,16 @@ func Text(b []byte) ([]byte, *Mistake) {
 // Parse returns the documents that are not empty. b is a result of Text. A mapping may have a key twice, so that the caller can name
 // both places.
 func Parse(b []byte) (documents []ast.Node, bad *Mistake) {
-	if deep(b) {
-		return nil, &Mistake{What: fmt.Sprintf("it nests deeper than %d levels: is it the right file?", maxDepth)}
-	}
 	defer func() {
 		if p := recover(); p != nil { // a bug in the parser must not crash the program
 			documents, bad = nil, &Mistake{What: fmt.Sprintf("the YAML parser failed: %v", p)}
 		}
 	}()
-	file, err := parser.ParseBytes(b, 0, parser.AllowDuplicateMapKey())
+	tokens := lexer.Tokenize(string(b))
+	if deep(tokens) {
+		return nil, &Mistake{What: fmt.Sprintf("it nests deeper than %d levels: is it the right file?", maxDepth)}
+	}
+	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		bad = explain(b, err)
 		bad.What = strings.ReplaceAll(bad.What, "\n", " ")
@@ -116,21 +115,6 @@ func explain(b []byte, err error) *Mistake {
 		m.What += fmt.Sprintf(": %.80q", bytes.TrimSpace(line))
 	}
 	return m
-}
-
-// deep reports whether b may nest deeper than maxDepth. It counts indentation and brackets, also inside quotes, because such
-// a file never has so many of them.
-func deep(b []byte) bool {
-	open := 0
-	for line := range bytes.Lines(b) {
-		indent := len(line) - len(bytes.TrimLeft(line, " -?:"))
-		opened := bytes.Count(line, []byte("[")) + bytes.Count(line, []byte("{"))
-		if open += opened; open > maxDepth || indent > 2*maxDepth {
-			return true
-		}
-		open = max(0, open-bytes.Count(line, []byte("]"))-bytes.Count(line, []byte("}")))
-	}
-	return false
 }
 
 // Scalar returns the text of a plain value. It refuses anchors, aliases and tags: these files do not need them, and nested
