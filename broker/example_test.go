@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -40,11 +41,14 @@ func Example_adminAPI() {
 	}
 	fmt.Println(made.Stream.Name, made.Stream.Subjects)
 
-	_, err = streams.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{
-		Name:      "orders",
-		Etag:      made.Stream.Etag, // refused if somebody changed it meanwhile
-		Retention: &adminv1.Retention{MaxRecords: 1_000_000},
-	}})
+	_, err = streams.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
+		Stream: &adminv1.Stream{
+			Name:      "orders",
+			Etag:      made.Stream.Etag, // refused if somebody changed it meanwhile
+			Retention: &adminv1.Retention{MaxRecords: 1_000_000},
+		},
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"retention.max_records"}}, // the other limits stay
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
