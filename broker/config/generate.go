@@ -136,6 +136,10 @@ The node ignores space around a value. An empty value counts as not set, so the 
 file sets, as in ` + "`--join none`" + `. In a path, the node does not replace ` + "`~`" + `, and it refuses quotes that no shell removed. The file is text in
 UTF-8, or in UTF-16 with a byte-order mark. The node does not support YAML's anchors, aliases and tags.
 
+The node expands no variables. A secret that is a placeholder, such as ` + "`${NAME}`" + `, ` + "`$NAME`" + `, ` + "`$(NAME)`" + `, ` + "`%NAME%`" + ` or ` + "`{{ name }}`" + `, fails
+` + "`tidewire config check`" + ` and the start of a new node. A node that already has data starts, and logs a warning. To replace the cluster
+secret, stop all nodes and start them with the new one.
+
 A node does not start if a setting does not exist or a value is not allowed. It reports all mistakes at once, with file, line and
 column, and exits with code 78, or 2 if only flags are wrong. A variable that looks like a misspelt setting is a mistake too. For any
 other unknown variable that begins with ` + "`TIDEWIRE_`" + `, the node logs a warning.

@@ -15,6 +15,8 @@ import (
 	"github.com/knadh/koanf/v2"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
@@ -36,6 +38,8 @@ type Options struct {
 	Defaults map[string]string
 	// Partial allows a configuration without a data directory, for callers that only check or show it.
 	Partial bool
+	// RefusePlaceholders makes a secret such as ${NAME} a mistake. Without it the node decides: only a new one refuses it.
+	RefusePlaceholders bool
 }
 
 // Loaded is a configuration and the origin of each of its values.
@@ -122,6 +126,12 @@ func Load(o Options) (*Loaded, error) {
 	for _, err := range each(check.Validate()) {
 		where, why := l.invalid(err)
 		problems.add(idConflict, where, "%s", why)
+	}
+	if o.RefusePlaceholders {
+		for _, err := range access.Placeholders(&base.Config{Secret: l.Secret, Token: l.Token, Certs: l.Certs, DataDir: l.DataDir}) {
+			where, why := l.invalid((*broker.FieldError)(err))
+			problems.add(idType, where, "%s", why)
+		}
 	}
 	if v, ok := merged.Get("data").(value); ok && l.DataDir != "" && l.DataDir != v.Text && exists(v.Text) {
 		problems.add(idConflict, v.Origin, "data: an older version created the directory %q from this value: rename it to %q, or remove it if it is empty",

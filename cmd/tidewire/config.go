@@ -82,7 +82,7 @@ func (a *app) configCheckCommand() *cobra.Command {
 		Example: "  tidewire config check /etc/tidewire/tidewire.yaml", Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			o := a.configOptions(c, strings.Join(args, ""))
-			o.Partial = true
+			o.Partial, o.RefusePlaceholders = true, true
 			found := configChecked{OK: true, Problems: []configProblem{}}
 			loaded, err := config.Load(o)
 			a.warn(loaded)

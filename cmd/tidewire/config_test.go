@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -24,6 +25,16 @@ func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestConfigCheckRefusesPlaceholders(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "tidewire.yaml")
+	for _, s := range config.Table() {
+		if s.Secret {
+			writeFile(t, file, s.Key+": ${FROM_THE_VAULT}\n")
+			newCLI(t, nil).fails(problem.ExitConfig, []string{"config", "check", file}, s.Key+" is an unexpanded placeholder")
+		}
 	}
 }
 

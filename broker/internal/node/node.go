@@ -110,6 +110,9 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 		sys.LimitHeap(cfg.MemoryLimit)
 	}
 	began := time.Now()
+	if err := n.checkSecrets(); err != nil {
+		return nil, err
+	}
 	if err := n.Guard.OpenCerts(); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,37 @@
+package access
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// placeholder matches the variables of shells and template engines. A form that a random password could contain must be
+// the whole text.
+var placeholder = regexp.MustCompile(strings.Join([]string{
+	`\$\{[A-Za-z_][\w.-]+(:[^}]*)?\}`, `\$\([A-Za-z_]\w+\)`, `\{\{[\w .|-]+\}\}`,
+	`^[$#%]\{.*\}$`, `^\$\(.*\)$`, `^\{\{.*\}\}$`, `^\(\(.*\)\)$`, `^<%.*%>$`,
+	`^\$([A-Z_][A-Z0-9_]*|[a-z]\w*_\w+|[A-Za-z]+|(?i:env):\w+)$`,
+	`^(%\w+%|@+\w+@+|__\w+__|\{\w+\}|<[\w .:/#-]+>)$`,
+}, "|"))
+
+// Placeholders returns an error for each secret of a configuration that is an unexpanded placeholder. Everybody who has
+// seen the template knows such a secret. The errors do not repeat it.
+func Placeholders(cfg *base.Config) (found []*base.FieldError) {
+	check := func(field, name, secret string) {
+		if placeholder.MatchString(strings.Trim(secret, "\"' \t\r\n")) {
+			found = append(found, &base.FieldError{Field: field,
+				Reason: name + " is an unexpanded placeholder: Tidewire expands no variables, so give the value itself"})
+		}
+	}
+	check("Secret", "cluster.secret", cfg.Secret)
+	check("Token", "token", cfg.Token)
+	if dir := cfg.CertsPath(); dir != "" && cfg.Secret == "" {
+		secret, _ := readSecret(dir) // OpenCerts reports the error
+		check("Certs", "the secret in "+filepath.Join(dir, creds.SecretFile), secret)
+	}
+	return found
+}

@@ -1,0 +1,25 @@
+package node
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/internal/explain"
+)
+
+// checkSecrets refuses a new node whose secret is an unexpanded placeholder. An existing node only warns, because the
+// other nodes of its cluster have the same secret.
+func (n *Node) checkSecrets() error {
+	for _, found := range access.Placeholders(n.Config()) {
+		if _, err := os.Stat(filepath.Join(n.Config().DataDir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
+			return &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New(found.Reason)}
+		}
+		n.Log.Warn(found.Reason)
+	}
+	return nil
+}
