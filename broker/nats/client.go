@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/internal/foreign"
 )
 
@@ -31,7 +30,7 @@ func (c *conn) noteSubject(kind, subject string) {
 // count counts a message that the subscription's client gets, and notes the consumer that it comes from.
 func (s *subscription) count(m *message) {
 	client := s.conn.client
-	if !m.isRecord() {
+	if !jsapi.IsRecord(m.answer, m.reply, m.head, m.data) {
 		return
 	}
 	size := len(m.name()) + len(m.head) + len(m.data)
@@ -50,14 +49,4 @@ func (s *subscription) count(m *message) {
 		s.noted.Store(new([]byte(f[0] + "." + f[1] + ".")))
 		client.Note(roster.Use{Kind: roster.Consume, Stream: f[0], Consumer: foreign.ConsumerName(f[0], f[1])})
 	}
-}
-
-// isRecord reports whether a message has a record, or comes from a client. Acks, statuses and the other answers of JetStream do not. An
-// answer may come from another node, so only its bytes tell what it is.
-func (m *message) isRecord() bool {
-	if !m.answer {
-		return !bytes.HasPrefix(m.head, []byte(protocol.HeadLine+" "))
-	}
-	return bytes.HasPrefix(m.reply, []byte(ackPrefix)) || bytes.Contains(m.head, []byte("\r\nNats-Time-Stamp: ")) ||
-		bytes.HasPrefix(m.data, []byte(jsapi.AnswerStart+`stream_msg_get_response","message":`))
 }

@@ -27,7 +27,7 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 		lost = x.LostIn(last, end)
 	})
 	if err == nil && needed {
-		err = amongLost(lost)
+		err = jsapi.AmongLost(lost)
 	}
 	if err == nil && last > 0 && s.held.Deleting.Load() {
 		_, err = s.log.At(last-1, func(r *Record) {

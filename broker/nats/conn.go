@@ -17,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
-	"github.com/tidewire/tidewire/cluster"
 )
 
 // conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
@@ -54,8 +53,6 @@ type conn struct {
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
 	rules    any // those by which rights were last looked at
-
-	validBy atomic.Pointer[cluster.Access] // the tokens and revocations by which the identity was last valid
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer

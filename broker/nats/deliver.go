@@ -118,7 +118,7 @@ func (r *router) deliver(m *message) bool {
 // deliver gives the message to the client, unless the subscription has ended or the client may not read the message.
 func (s *subscription) deliver(m *message) bool {
 	c := s.conn
-	if c.revoked() {
+	if s.revoked() {
 		return false
 	}
 	if !s.mayGet(m) {

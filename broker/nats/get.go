@@ -12,7 +12,6 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // getFunctions read single messages.
@@ -94,16 +93,7 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 			lost = x.LostIn(offset, to)
 		}
 	})
-	return offset, exists, cmp.Or(err, amongLost(lost))
-}
-
-// amongLost returns the error for a message that may be among lost ones; nil if none are lost.
-func amongLost(lost index.Loss) error {
-	if lost.Count == 0 {
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are damaged on disk, and no good copy exists",
-		sequence(lost.Start), sequence(lost.End-1))}
+	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
 }
 
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it

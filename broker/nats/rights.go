@@ -51,15 +51,16 @@ func (c *conn) mayLookAt(k *consumer) error {
 
 // revoked reports whether the client's token or certificate is revoked. Such a client gets no message while it waits
 // for recheck to end its connection. The clients of another node are checked there.
-func (c *conn) revoked() bool {
+func (s *subscription) revoked() bool {
+	c := s.conn
 	if c.open || c.inside || c.route != nil {
 		return false
 	}
-	if now := c.server.node.Catalog().CurrentAccess(); c.validBy.Load() != now {
+	if now := c.server.node.Catalog().CurrentAccess(); s.validBy.Load() != now {
 		if _, err := c.server.node.Valid(&c.identity); err != nil {
 			return true
 		}
-		c.validBy.Store(now)
+		s.validBy.Store(now)
 	}
 	return false
 }

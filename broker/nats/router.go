@@ -26,6 +26,8 @@ type subscription struct {
 	noted   atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
 	rights  Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
 	told    atomic.Bool             // see withheld
+
+	validBy atomic.Value // the *cluster.Access by which the client's identity was last valid
 }
 
 // find appends the subscriptions that want a message to found.

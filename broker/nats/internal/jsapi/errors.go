@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tidewire/tidewire/broker/internal/index"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -85,3 +86,12 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 }
 
 var ErrNoStream = Refuse(404, 10059, "stream not found")
+
+// AmongLost returns the error for a message that may be among lost ones; nil if none are lost.
+func AmongLost(lost index.Loss) error {
+	if lost.Count == 0 {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are damaged on disk, and no good copy exists",
+		lost.Start+1, lost.End)} // a sequence is its offset plus 1
+}
