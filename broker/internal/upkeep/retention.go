@@ -41,7 +41,7 @@ func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
 	case p.Raft.IsLeader():
 		kp.retainLocal(p, keep)
 	default: // a follower seals its old segment as the leader does, because it too frees only whole segments
-		_, err := p.Raft.Exceeds(raft.Retention{Since: keep.Since})
+		_, err := p.Raft.Exceeds(raft.Retention{Since: keep.Since, Age: keep.Age})
 		kp.retentionFailed(p, err)
 	}
 }
