@@ -81,6 +81,8 @@ type cursor struct {
 	it      wire.Iterator
 	record  wire.Record
 	scratch []byte // decompressed records, if the records are lent
+	last    Record // that Each has passed to its function
+	failed  bool   // the function has not returned nil for last
 	subject subjects
 	damage  struct { // where the last damage was
 		key    partitionKey
@@ -141,6 +143,11 @@ func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Re
 		return
 	}
 	defer s.reading.Unlock()
+	s.cursor.failed = false
+	s.iterateLocked(ctx, left, yield)
+}
+
+func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield func(Record, error) bool) {
 	c := &s.cursor
 	for {
 		for c.inBatch && c.it.Next(&c.record) {
@@ -189,18 +196,31 @@ func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Re
 	}
 }
 
-// Each calls f with every record. It returns the first error of f or of the iteration. A later Each continues
-// after the record of that error: only a Consumer or a Queue redelivers records.
-func (s *Subscription) Each(ctx context.Context, f func(Record) error) error {
-	for rec, err := range s.All(ctx) {
-		if err != nil {
-			return err
-		}
-		if err := f(rec); err != nil {
-			return err
-		}
+// Each calls f with every record. It returns the first error of f or of the iteration.
+//
+// If f returns an error or panics, the next Each begins with that record. To skip a record, return nil. All and
+// Positions continue after it, so save the positions in f, after it has processed its record.
+func (s *Subscription) Each(ctx context.Context, f func(Record) error) (failed error) {
+	if !s.reading.TryLock() {
+		return errIterating
 	}
-	return nil
+	defer s.reading.Unlock()
+	c := &s.cursor
+	handle := func(r Record, err error) bool {
+		if failed = err; err == nil {
+			c.last, c.failed = r, true
+			failed = f(r)
+			c.failed = failed != nil
+		}
+		return failed == nil
+	}
+	if c.failed && s.closed.Load() {
+		return ErrSubscriptionClosed
+	}
+	if !c.failed || handle(c.last, context.Cause(ctx)) {
+		s.iterateLocked(ctx, nil, handle)
+	}
+	return failed
 }
 
 // advance moves to the next batch, in this frame or a later one. The

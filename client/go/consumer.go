@@ -53,6 +53,7 @@ type consumerPart struct {
 	finished  uint64   // offset after the last record that the program has finished
 	yielded   uint64   // as next, but without the records that the filter left out after the last one
 	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
+	unsent    uint64   // offset after the last record whose results Forward could not publish
 	received  uint64   // the node accepts positions up to this offset
 	asked     uint64   // the last position in a CONSUMED of this session
 	commits   []uint64 // the positions in CONSUMED frames that are not settled

@@ -38,13 +38,14 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 //
 // If the member has lost its place meanwhile, that is no error: the record comes again, and its results are not stored twice.
 //
-// Errors: those of Publish and CommitRecords. Return the error from Each, or leave the loop, to have the record
-// redelivered (see All).
+// Errors: those of Publish and CommitRecords. Return the error from Each, or leave the loop over All: the record
+// has then failed (see Each), also with ManualCommit. A loop that continues skips the record.
 func (c *Consumer) Forward(ctx context.Context, r Record, results ...Message) error {
 	if r.streamID == 0 {
 		return &Error{Code: wire.CodeMalformed, Message: "Forward needs a record that the consumer has yielded"}
 	}
 	if err := c.m.publishResults(ctx, &r, results); err != nil {
+		c.noteUnforwarded(&r)
 		return err
 	}
 	if err := c.CommitRecords(ctx, []Record{r}); !errors.Is(err, ErrNotHeld) {

@@ -9,12 +9,21 @@ type interrupted struct {
 
 // interrupt notes that the iteration ends while the application has r.
 func (c *Consumer) interrupt(r Record, failed bool) {
-	if c.manual && !failed {
-		return
-	}
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	c.interrupted = &interrupted{r, failed}
+	failed = failed || c.part.unsent == r.Offset+1
+	if c.part.unsent = 0; failed || !c.manual {
+		c.interrupted = &interrupted{r, failed}
+	}
+}
+
+// noteUnforwarded makes r a failed record if the iteration ends at it.
+func (c *Consumer) noteUnforwarded(r *Record) {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	if of := c.m.parts[partitionKey{r.streamID, r.Partition}]; of != nil {
+		of.kind.(*consumerPart).unsent = r.Offset + 1
+	}
 }
 
 // resume sets r to the record at which the last iteration has ended, if the client has to redeliver it.

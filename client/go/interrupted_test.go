@@ -130,3 +130,44 @@ func TestCommitOfNoRecords(t *testing.T) {
 		return errors.Join(err, c.Commit(ctx))
 	})
 }
+
+func TestFailedForwardIsRedelivered(t *testing.T) {
+	for _, opts := range [][]ConsumerOption{nil, {ManualCommit()}} {
+		_, c, p, corr := consumer(t, opts...)
+		p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
+		for r, err := range c.All(t.Context()) {
+			if err != nil || r.Offset == 1 && c.Forward(t.Context(), r, Message{Subject: "no subject"}) != nil {
+				break
+			}
+		}
+		p.commits(corr, "0/0+1", func() error { return c.CommitAll(t.Context()) })
+		if got, _ := readValues(t, c, 1); got != "b" {
+			t.Errorf("manual %t: got %s, want b", opts != nil, got)
+		}
+	}
+}
+
+func TestSubscriptionEachRetriesFailedRecord(t *testing.T) {
+	for _, opts := range [][]SubscribeOption{nil, {LentRecords()}} {
+		_, s, p, corr := subscription(t, opts...)
+		p.send(recordsFrame(corr, 0, 0, 2, newBatch("a", "b")))
+		p.send(recordsFrame(corr, 0, 2, 8, newBatch("c", "d", "e", "f", "g", "h")))
+		got := ""
+		failFrom := func(value string) {
+			_ = s.Each(t.Context(), func(r Record) error {
+				if got += string(r.Value); string(r.Value) < value {
+					return nil
+				}
+				return errors.New("the database is away")
+			})
+		}
+		failFrom("b")
+		failFrom("b")
+		failFrom("c")
+		read(t, s, 1) // All continues with d
+		failFrom("e")
+		if got != "abbbce" {
+			t.Errorf("got %s, want abbbce", got)
+		}
+	}
+}
