@@ -1,48 +1,69 @@
 package yamlfile
 
-import "github.com/goccy/go-yaml/token"
+import (
+	"fmt"
+
+	"github.com/goccy/go-yaml/token"
+)
 
 // maxDepth limits nesting, because the parser is recursive and its memory grows with the square of the depth.
 const maxDepth = 64
 
-// deep reports whether a file may nest deeper than maxDepth. It reads the parser's own tokens, so comments and strings
-// neither open nor close a level.
-func deep(tokens token.Tokens) bool {
+// maxPath limits the bytes of a key and its parent keys, because the parser copies them for each value below.
+const maxPath = 1024
+
+// checkDepth refuses a file that may exceed maxDepth or maxPath. It reads the parser's own tokens, so comments and
+// strings neither open nor close a level.
+func checkDepth(tokens token.Tokens) *Mistake {
 	const bracket = -1
-	var open []int // for each level, its column or bracket
-	unclosed := 0  // anchors, tags and empty list items: the parser may nest all that follows below one
+	type level struct{ column, path int }
+	open := []level{{column: bracket}} // the first is the document
+	unclosed := 0                      // anchors, tags and empty list items: the parser may nest all that follows below one
+	push := func(column int, key string) { open = append(open, level{column, open[len(open)-1].path + len(key)}) }
 	closeFrom := func(column int) {
-		for len(open) > 0 && open[len(open)-1] >= column {
+		for open[len(open)-1].column >= max(column, 0) {
 			open = open[:len(open)-1]
 		}
 	}
+	previous := ""
 	for _, t := range tokens {
-		switch t.Type {
+		switch column := t.Position.Column; t.Type {
+		case token.CommentType:
+			continue
 		case token.SequenceStartType, token.MappingStartType:
-			open = append(open, bracket)
+			push(bracket, "")
 		case token.SequenceEndType, token.MappingEndType:
 			closeFrom(0)
-			open = open[:max(len(open)-1, 0)]
+			open = open[:max(len(open)-1, 1)]
 		case token.CollectEntryType:
 			closeFrom(0)
-		case token.SequenceEntryType, token.MappingKeyType, token.MappingValueType:
-			column := t.Position.Column
-			if t.Type == token.MappingValueType && t.Prev != nil {
-				column = min(column, t.Prev.Position.Column) // of the key
+		case token.SequenceEntryType, token.MappingKeyType:
+			closeFrom(column + 1) // a list may have the column of its key
+			if open[len(open)-1].column != column {
+				push(column, "")
 			}
-			closeFrom(column)
-			open = append(open, column)
 			if emptyItem(t) {
 				unclosed++
 			}
+		case token.MappingValueType:
+			if t.Prev != nil {
+				column = min(column, t.Prev.Position.Column) // of the key
+			}
+			closeFrom(column)
+			push(column, previous)
 		case token.AnchorType, token.TagType:
 			unclosed++
 		}
-		if len(open)+unclosed > maxDepth {
-			return true
+		if len(open)-1+unclosed > maxDepth {
+			return &Mistake{What: fmt.Sprintf("it nests deeper than %d levels: is it the right file?", maxDepth)}
 		}
+		if open[len(open)-1].path > maxPath {
+			return &Mistake{Line: t.Position.Line, Column: t.Position.Column,
+				What: fmt.Sprintf("a key with its parent keys is longer than %d bytes: is it the right file?", maxPath)}
+		}
+		previous = t.Value
 	}
-	return false
+	return nil
 }
 
 // emptyItem reports whether t begins a list item that has no value.

@@ -26,6 +26,18 @@ func TestNestingLimit(t *testing.T) {
 	}
 }
 
+func TestKeyLimit(t *testing.T) {
+	for _, form := range []string{"KK: [1]", "K:\n  K: [1]", "{K: {'K': 1}}", "? KK #\n: [1]", "K:\n- K: 1"} {
+		_, bad := Parse([]byte(strings.ReplaceAll(form, "K", strings.Repeat("k", 600))))
+		if bad == nil || !strings.Contains(bad.What, "longer than 1024 bytes") {
+			t.Errorf("%q: %v", form, bad)
+		}
+	}
+	if _, bad := Parse([]byte(strings.ReplaceAll("K:\n- KK\n- a: KK\nK: KK\n", "K", strings.Repeat("k", 600)))); bad != nil {
+		t.Error(bad)
+	}
+}
+
 // depthMeter finds the depth of a syntax tree.
 type depthMeter struct {
 	depth   int

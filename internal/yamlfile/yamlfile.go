@@ -62,8 +62,8 @@ func Parse(b []byte) (documents []ast.Node, bad *Mistake) {
 		}
 	}()
 	tokens := lexer.Tokenize(string(b))
-	if deep(tokens) {
-		return nil, &Mistake{What: fmt.Sprintf("it nests deeper than %d levels: is it the right file?", maxDepth)}
+	if bad = checkDepth(tokens); bad != nil {
+		return nil, bad
 	}
 	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
