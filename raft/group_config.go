@@ -44,8 +44,8 @@ type GroupConfig struct {
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
 	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
 	Full func() bool
-	// Room reports whether a full disk can still take that many bytes of settled records. An erasure ends only after the
-	// replica has fetched them. Default: it can.
+	// Room reserves that many more bytes of a full disk for settled records, if it can; a negative number releases them.
+	// An erasure ends only after the replica has fetched these records. Default: it can.
 	Room func(bytes int64) bool
 	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often for the same entries.
 	// It must not block. The caller should have them repaired (Group.Repair). Default: none.

@@ -150,8 +150,13 @@ const (
 )
 
 // fetch adds the records below end to im.
-func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) error {
-	var fetched int64
+func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) (failed error) {
+	var reserved int64
+	defer func() {
+		if failed != nil {
+			g.cfg.Room(-reserved)
+		}
+	}()
 	for at, failures := im.From(), 0; at < end; {
 		var a RecordsResponse
 		err := g.call(ctx, from, &RecordsRequest{From: at, To: end}, &a, nil)
@@ -167,9 +172,12 @@ func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, en
 		if a.Next <= at {
 			return malformed("message", "records up to offset %d after a request from %d", a.Next, at)
 		}
-		if fetched += int64(len(a.Entries)); g.cfg.Full() && !g.cfg.Room(fetched) {
-			g.refused.Store(true)
-			return ErrFull
+		if bytes := int64(len(a.Entries)); g.cfg.Full() {
+			if !g.cfg.Room(bytes) {
+				g.refused.Store(true)
+				return ErrFull
+			}
+			reserved += bytes
 		}
 		if err := eachEntry(a.Entries, im.Add); err != nil {
 			return err

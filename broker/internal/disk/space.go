@@ -33,10 +33,11 @@ type Space struct {
 	since    time.Time     // when the disk became full; only lookAtDisk uses it
 	identity fs.FileInfo   // of the data directory
 
-	mu       sync.Mutex // guards the fields below, which are about spare segments; never held for long
+	mu       sync.Mutex // guards the fields below; never held for long
 	room     int64      // bytes free above the floor at the last look, less what had been admitted by then
 	reserved int64      // bytes that spare segments are about to take
 	released int64      // bytes that spare segments took or gave up since the last look began: room may not show them
+	borrowed int64      // see Borrow
 }
 
 // spaceInterval is how often the node looks at the disk if nothing is stored. Otherwise it looks whenever publishes have used a part of the
@@ -124,7 +125,9 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 	s.floor.Store(floor)
 	s.released -= began.released
 	s.room = free - floor - admitted
-	room = s.spareLocked()
+	if room = s.spareLocked(); room >= floor/resumeShare {
+		s.borrowed = 0
+	}
 	s.resume.Store(free - room + floor/resumeShare)
 	step := floor / 2
 	s.step.Store(step)
@@ -134,6 +137,18 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 
 // RoomToRewrite reports whether the node may write that many bytes in order to free space. That may use the floor.
 func (s *Space) RoomToRewrite(bytes int64) bool { return !s.Full.Load() || s.Free.Load() > 4*bytes }
+
+// Borrow reports whether a replica may add that many bytes to a full disk, and counts them if so. A negative number gives
+// bytes back. Until there is room again, all replicas together get at most a quarter of the free space.
+func (s *Space) Borrow(bytes int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if bytes > 0 && !s.RoomToRewrite(s.borrowed+bytes) {
+		return false
+	}
+	s.borrowed = max(s.borrowed+bytes, 0)
+	return true
+}
 
 // Refusal is the error for a client whose request would use the disk.
 func (s *Space) Refusal() error {

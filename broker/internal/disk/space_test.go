@@ -121,3 +121,26 @@ func TestReserveBesideLooks(t *testing.T) {
 		t.Errorf("%d bytes were reserved, there are %d", got, spares*unit)
 	}
 }
+
+func TestReplicasShareWhatTheyBorrowOfAFullDisk(t *testing.T) {
+	var s Space
+	s.Full.Store(true)
+	look := func(free int64) { s.endLook(s.beginLook(), free, 10_000, 1000, 0) }
+	borrow := func(want int) {
+		t.Helper()
+		look(900)
+		got := 0
+		for got < 9 && s.Borrow(100) {
+			got++
+		}
+		if got != want {
+			t.Errorf("%d replicas get 100 of 900 free bytes, want %d", got, want)
+		}
+	}
+	borrow(2)
+	borrow(0)
+	s.Borrow(-100)
+	borrow(1)
+	look(2000)
+	borrow(2)
+}
