@@ -38,6 +38,7 @@ type follower struct {
 	noReaders            bool         // its last answer said that no reader waits there
 	appending            bool         // an ordinary append is in progress
 	sending, sendingTerm uint64       // the last entry that it covers, and the term of that entry
+	refuses              bool         // the last append to it has failed, for example because its disk is full
 	pushing              bool         // a push waits for its answer
 	probing              bool         // a probe waits for its answer
 	confirmed            uint64       // the last read that an answered probe covers
@@ -124,7 +125,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if req != nil {
-		f.appending = false
+		f.appending, f.refuses = false, err != nil
 	}
 	if err != nil {
 		return
@@ -138,6 +139,14 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
 		f.noReaders = resp.NoRetryBackoff
 	}
+}
+
+// refuses reports whether the last append to a server has failed.
+func (s *followers) refuses(id ServerID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.byServer[hraft.ServerID(id)]
+	return f != nil && f.refuses
 }
 
 // lastOf returns the index and term of the last entry that a request covers.

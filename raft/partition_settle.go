@@ -68,9 +68,12 @@ func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
 	return true, p.written("trimming the log", log.Trim(p.LocalStart()))
 }
 
-// sending reports whether this node leads, and a follower that answers lacks entries up to last.
+// sending reports whether this node leads, and a follower that accepts entries lacks some up to last.
 func (g *Group) sending(last storage.Index) bool {
-	return g.IsLeader() && slices.ContainsFunc(g.Members(), func(m Member) bool { return g.answers(m) && m.Matched < last })
+	r := g.current()
+	return r != nil && g.IsLeader() && slices.ContainsFunc(g.Members(), func(m Member) bool {
+		return g.answers(m) && m.Matched < last && !r.trans.followers.refuses(m.Server)
+	})
 }
 
 // Importing reports whether this replica is fetching records that its leader cannot send as entries.

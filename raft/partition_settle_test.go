@@ -177,3 +177,14 @@ func TestAFullFollowerFetchesRecordsOnlyWithRoom(t *testing.T) {
 	room.Store(true)
 	eventually(t, "the records", func() bool { return full.HighWatermark() == 5 })
 }
+
+func TestTheLeaderDoesNotWaitForAFullFollower(t *testing.T) {
+	g := newTrio(t, func(id ServerID, c *PartitionConfig) {
+		lasting(id, c)
+		c.Full = func() bool { return id == "3.1" }
+	})
+	leader := g.leader()
+	must(t, g.replicas["3.1"].Group().ConfirmProposals(t.Context()))
+	(&keyed{newest: make(map[string]storage.Offset)}).publish(leader, 1)
+	eventually(t, "settled records", func() bool { done, _ := leader.SettleBelow(5, true); return done })
+}

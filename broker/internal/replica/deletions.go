@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -13,6 +14,10 @@ import (
 
 // A follower with a full disk refuses records, so it never reaches the entries after them that would free its disk. It
 // asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it has.
+
+// catchUpTime is how long a full follower may need to reach an erasure although it has room for the remaining records.
+// After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
+const catchUpTime = 2*partitionCommit + 10*time.Second
 
 // deletions is what the leader of a partition has deleted, or is erasing.
 type deletions struct {
@@ -63,7 +68,7 @@ func (e *Erasures) setEarly(all []erase.Erasure) {
 	if slices.EqualFunc(early, e.early, sameErasure) {
 		return
 	}
-	e.early = early
+	e.early, e.earlyAt = early, time.Now()
 	e.refills.Add(1)
 	e.publishLocked()
 	e.changes.Add(1)

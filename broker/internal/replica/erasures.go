@@ -80,6 +80,7 @@ type Erasures struct {
 	state    erase.State
 	hidden   []erase.Erasure                 // state.Hidden and early
 	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
+	earlyAt  time.Time                       // when the leader last changed early
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
 	clean    map[string]bool                 // erasures whose records are gone here, by ID
 	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
@@ -243,7 +244,7 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	defer e.mu.Unlock()
 	filled := p.Raft.Restored() + e.refills.Load()
 	r := ErasureProgress{Run: e.run + filled, Why: e.why}
-	if r.Why == "" && len(e.early) > 0 {
+	if r.Why == "" && len(e.early) > 0 && time.Since(e.earlyAt) > catchUpTime {
 		r.Why = "its disk is full: it erases the records that it has, and confirms that when it has caught up"
 	}
 	if e.sweep != nil {

@@ -74,6 +74,9 @@ func TestErasureReachesAFullFollower(t *testing.T) {
 	if len(got) == 0 || slices.ContainsFunc(got, func(r Delivered) bool { return strings.Contains(r.Value, Secret) }) {
 		t.Errorf("the full follower serves %d records: none, or erased ones", len(got))
 	}
+	if why := full.Replicas.ErasuresHere(ReplicaOn(t, full, c.st)).Why; why != "" {
+		t.Errorf("the follower has room to catch up, and says that it is stuck: %s", why)
+	}
 	Eventually(t, "the full follower erases", func() bool { return len(filesWith(t, full.Disk.Data.Dir, Secret)) == 0 })
 	if _, _, err := full.Reconfigure(roomy); err != nil {
 		t.Fatal(err)
