@@ -39,7 +39,8 @@ type Disk struct {
 	CatalogOld    atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
 	catalogStable *raft.CatalogStable
 	OnFull        func(context.Context) // lets other nodes lead; it is called again and again while the disk is almost full
-	ClockDoubt    atomic.Bool           // trusted was nil when keep looked last
+	ClusterTime   ClusterTime
+	ClockDoubt    atomic.Bool // trusted was nil when keep looked last
 }
 
 // New returns the Disk of a node. It starts nothing.

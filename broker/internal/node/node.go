@@ -168,6 +168,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 		return nil, err
 	}
 	if n.Clustered {
+		n.Keeper.ClocksAgree() // Run has asked before the links were up
 		n.CaughtUp.Store(true)
 		if err := n.Replicas.StartAll(ctx); err != nil {
 			return nil, err

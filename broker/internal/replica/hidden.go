@@ -37,7 +37,7 @@ func (p *Partition) ExpiryTime() int64 {
 	if !p.Erasures.Expire.Load() {
 		return 0
 	}
-	return p.replicas.Config().Clock().UnixMilli()
+	return p.replicas.disk.ClusterTime.Cap(p.replicas.Config().Clock()).UnixMilli()
 }
 
 // showsAll reports whether readers get the records from an offset on as they are stored.

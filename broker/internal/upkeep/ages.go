@@ -9,7 +9,7 @@ import (
 func (kp *Keeper) MarkAges() {
 	allowed := func() bool { return kp.AllRead(cluster.FormatAges) == nil }
 	for range kp.Every(raft.AgeInterval) {
-		now := kp.Config().Clock()
+		now := kp.disk.ClusterTime.Cap(kp.Config().Clock())
 		for _, p := range kp.replicas.Partitions.All() {
 			p.Raft.MarkAge(now, allowed)
 		}

@@ -1,11 +1,13 @@
 package upkeep_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,4 +37,28 @@ func TestAgeLimitsAfterWrongTime(t *testing.T) {
 	if got := FetchAll(t, n, kept); len(got) != 2 {
 		t.Errorf("%d young records are left", len(got))
 	}
+}
+
+func TestTTLWhileOneClockIsAhead(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "sessions"})
+	leader := LeaderOf(t, nodes, st)
+	c, err := client.Connect(t.Context(), leader.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for _, ttl := range []time.Duration{time.Millisecond, time.Hour} {
+		if _, err := c.Publish(t.Context(), client.Message{Subject: st.Name, Value: []byte(ttl.String()), TTL: ttl}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	follower := nodes[(slices.Index(nodes, leader)+1)%3]
+	StopNode(t, follower)
+	var clock WrongClock
+	clock.YearAhead(func() {
+		follower = StartNode(t, follower.Disk.Data.Dir, brisk, clock.Use, InCluster(leader))
+		Eventually(t, "only the short TTL is over", func() bool { return slices.Equal(FetchAll(t, follower, st), []string{"1h0m0s"}) })
+	})
 }

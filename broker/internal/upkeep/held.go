@@ -19,7 +19,7 @@ import (
 
 // Now returns the time, and whether anything may be deleted by that clock.
 func (kp *Keeper) Now() (now time.Time, trusted bool) {
-	now, last := kp.Config().Clock(), kp.disk.Trusted.Load()
+	now, last := kp.disk.ClusterTime.Cap(kp.Config().Clock()), kp.disk.Trusted.Load()
 	// Run has not seen a jump that came after its last look.
 	return now, last != nil && now.Round(0).Sub(*last) < kp.Config().KeepInterval+time.Minute
 }

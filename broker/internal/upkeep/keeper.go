@@ -68,7 +68,7 @@ func (kp *Keeper) Run() {
 		before := clock.Last
 		now, settle, grace := clock.Look(), kp.Config().ClockSettle, kp.Config().DeleteGrace
 		waited.Count(kp.Catalog.State().Streams, clock.Last-before, grace)
-		agree := kp.clocksAgree()
+		agree := kp.ClocksAgree()
 		trusted := agree && clock.Trusted(settle)
 		kp.disk.ClockDoubt.Store(!trusted)
 		kp.disk.Trusted.Store(nil)
@@ -160,18 +160,24 @@ func (kp *Keeper) purgeDeleted(over func(*cluster.Stream) bool) {
 	}
 }
 
-// clocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
+// ClocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
 // its clock. A node whose clock is days ahead would take all of them for old.
-func (kp *Keeper) clocksAgree() bool {
+// It also updates Disk.ClusterTime.
+func (kp *Keeper) ClocksAgree() bool {
 	ctx, cancel := context.WithTimeout(kp.Ctx, time.Second)
 	defer cancel()
-	agree := true
+	agree, own := true, kp.Config().Clock()
+	var others []time.Time
 	for r := range peer.AskAll[int64](ctx, kp.peers, kp.peers.LinkedServers(), peer.AskClock, nil) {
+		if r.Err == nil {
+			others = append(others, time.UnixMilli(r.Reply))
+		}
 		if apart := kp.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > diagnose.MostClockSpread {
 			kp.Log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
 			agree = false
 		}
 	}
+	kp.disk.ClusterTime.Note(own, others)
 	return agree
 }
 

@@ -1,3 +1,0 @@
-package upkeep
-
-func (kp *Keeper) ClocksAgree() bool { return kp.clocksAgree() }
