@@ -129,6 +129,7 @@ func TestTraces(t *testing.T) {
 		defer reader.Close()
 		for i, publisher := range publishers {
 			continues(t, fmt.Sprint("record ", i), publisher, first(t, reader.All(plain)))
+			check(t, reader.CommitAll(plain))
 		}
 	})
 
