@@ -148,7 +148,8 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	if err != nil || rec == nil {
 		return err
 	}
-	stream, partition, offset := a.part.Stream().Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
+	st := a.part.Stream()
+	stream, partition, offset := st.Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
 	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
 		header("Tidewire-Offset", offset), header("Tidewire-Consumer", c.Name), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
 		header("Tidewire-Reason", d.Reason)}
@@ -159,8 +160,8 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	ctx, cancel := context.WithTimeout(a.consumers.Ctx, base.RequestTimeout)
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
-		// After a restore from a backup, another record can have the offset, so the ID has the time too.
-		id := wire.IDOf(fmt.Sprintln("dead letter", subject, a.part.Stream().ID, a.part.Number, c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
+		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
+		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, a.part.Number, c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
 		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses one partition for both
 	}
 	return err

@@ -173,6 +173,7 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Re
 // letter is a dead letter that was not published again.
 type letter struct {
 	offset          uint64
+	stored          int64 // Unix ms
 	subject, reason string
 	key, batch      []byte // the batch has the record as it was
 	wanted          bool
@@ -256,7 +257,8 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 
 // publishAgain publishes a letter, unless that was done before.
 func (a *Partition) publishAgain(ctx context.Context, l *letter) error {
-	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d", a.part.Stream().ID, a.part.Number, l.offset))
+	// After a restore from a backup, another letter can have the offset, but not the time.
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.part.Stream().ID, a.part.Number, l.offset, l.stored))
 	return a.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 
@@ -317,6 +319,7 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *admin.Redrive) (all []lett
 		if offset := rec.Offset; failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
 			var l *letter
 			if l, failed = letterOf(n.part, offset, rec.Record, r); l != nil {
+				l.stored = rec.Stored
 				all = append(all, *l)
 			}
 		}
