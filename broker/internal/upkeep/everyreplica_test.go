@@ -85,6 +85,7 @@ func TestErasureReachesAFullFollower(t *testing.T) {
 	if found := filesWith(t, full.Disk.Data.Dir, Secret); len(found) > 0 {
 		t.Errorf("the erasure is done, and its records are in %v", found)
 	}
+	Eventually(t, "the follower serves readers again", func() bool { return !ReplicaOn(t, full, c.st).Raft.Group().CutOff() })
 	if got := FetchAll(t, full, c.st); !slices.Equal(got, c.Stays) {
 		t.Errorf("the follower has %d records, want %d", len(got), len(c.Stays))
 	}
