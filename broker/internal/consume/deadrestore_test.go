@@ -21,7 +21,7 @@ func restoreEmpty(t *testing.T, n *node.Node, st *cluster.Stream) *cluster.Strea
 	}
 	Eventually(t, "the number is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
 	CreateOn(t, n, cluster.StreamSpec{Name: st.Name, ID: st.ID, Restoring: true})
-	again, err := n.Catalog.UpdateStream(t.Context(), st.Name, cluster.StreamUpdate{Restored: true})
+	again, err := Operator(n).UpdateStream(t.Context(), st.Name, cluster.StreamUpdate{Restored: true}, false)
 	if err != nil || again.ID != st.ID {
 		t.Fatalf("restored %+v, %v; want number %d", again, err, st.ID)
 	}
