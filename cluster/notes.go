@@ -8,6 +8,9 @@ import (
 // Notes are texts that a gateway keeps with a stream, by their names. The cluster does not read them. They go with the stream, and come back with it.
 type Notes map[string]string
 
+// KafkaPolicyNote names the note that tells Kafka's policy "compact,delete" without limits from "compact".
+const KafkaPolicyNote = "kafka.cleanup.policy"
+
 const (
 	// MaxNotes is how many notes a stream has at most.
 	MaxNotes = 1024

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -43,6 +44,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
 	}
 	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
+	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
 	if rules := held.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
 	}
@@ -185,6 +187,11 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		spec.ID, spec.Former = in.Id, in.FormerSubjects
 		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
+		}
+		if in.KafkaCompactDelete {
+			notes := cluster.Notes{cluster.KafkaPolicyNote: "compact,delete"}
+			maps.Copy(notes, spec.Notes)
+			spec.Notes = notes
 		}
 	}
 	if r.JetstreamConfig != "" {

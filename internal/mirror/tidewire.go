@@ -43,7 +43,7 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	}
 	return &Stream{Origin: fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli()), Session: fmt.Sprint(epochs), Ranges: ranges,
 		Settings: &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects, Retention: st.Retention, KeepLatest: st.KeepLatest,
-			IdWindow: st.IdWindow, NatsSettings: st.NatsSettings, Sealed: st.Sealed}}, nil
+			IdWindow: st.IdWindow, NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete, Sealed: st.Sealed}}, nil
 }
 
 // ranges asks the leaders of a stream for the offsets of their partitions, and for their epochs.

@@ -92,25 +92,22 @@ func (s *settings) retention() wire.Retention {
 	return s.limits
 }
 
-// policyNote names the stream note that tells "compact,delete" without limits from "compact".
-const policyNote = "kafka." + cleanupPolicy
-
 // notes returns the change to the notes that a stream has, or nil if they are right.
 func (s *settings) notes(has cluster.Notes) cluster.Notes {
 	policy := ""
 	if s.compacts && !s.keeps && s.limits == (wire.Retention{}) {
 		policy = "compact,delete"
 	}
-	if has[policyNote] == policy {
+	if has[cluster.KafkaPolicyNote] == policy {
 		return nil
 	}
-	return cluster.Notes{policyNote: policy}
+	return cluster.Notes{cluster.KafkaPolicyNote: policy}
 }
 
 // settingsIn returns the settings that a stream has.
 func settingsIn(st *cluster.Stream) settings {
 	compacts := st.KeepLatest > 0
-	deletes := st.Retention != wire.Retention{} || st.Notes[policyNote] != ""
+	deletes := st.Retention != wire.Retention{} || st.Notes[cluster.KafkaPolicyNote] != ""
 	return settings{limits: st.Retention, compacts: compacts, keeps: compacts && !deletes}
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -130,6 +132,29 @@ func TestDeleteRecordsNeedsTheDeletePolicy(t *testing.T) {
 		}
 	}
 	c.holds("compacted", 0, "live")
+}
+
+// A backup has the settings that the admin API shows, and a restore creates the stream from them.
+func TestRestoreKeepsTheCleanupPolicy(t *testing.T) {
+	t.Parallel()
+	for policy, want := range map[string]*kerr.Error{"compact": kerr.PolicyViolation, "compact,delete": nil} {
+		n := loneNode(t)
+		c, api := dialRaw(t, n), nodetest.Administer(t, n)
+		c.create("keys", 1, "cleanup.policy="+policy)
+		saved, err := api.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "keys"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		saved.Stream.Name, saved.Stream.Subjects, saved.Stream.Restoring = "copy", nil, true
+		api.Create(saved.Stream)
+		if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "copy", cluster.StreamUpdate{Restored: true}, false); err != nil {
+			t.Fatal(err)
+		}
+		c.stores("copy", batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)
+		told := askRaw[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "copy", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 1}}}}}).Topics[0].Partitions[0]
+		wantCode(t, told.ErrorCode, nil, want, "")
+	}
 }
 
 func TestDevCreatesTopicsAndHasAnotherAddress(t *testing.T) {

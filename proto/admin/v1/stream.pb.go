@@ -86,9 +86,11 @@ type Stream struct {
 	RemovesFinished string `protobuf:"bytes,22,opt,name=removes_finished,json=removesFinished,proto3" json:"removes_finished,omitempty"`
 	// How long each partition remembers the id of a record at least, among its last 262,144 ids: 2 minutes to 365 days. Absent: 2 minutes. The
 	// ids of NATS clients count for the duplicate_window that these have set.
-	IdWindow      *durationpb.Duration `protobuf:"bytes,23,opt,name=id_window,json=idWindow,proto3" json:"id_window,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IdWindow *durationpb.Duration `protobuf:"bytes,23,opt,name=id_window,json=idWindow,proto3" json:"id_window,omitempty"`
+	// Whether a Kafka client has set cleanup.policy=compact,delete without limits. Set by the node. CreateStream takes it only with restoring.
+	KafkaCompactDelete bool `protobuf:"varint,24,opt,name=kafka_compact_delete,json=kafkaCompactDelete,proto3" json:"kafka_compact_delete,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -280,6 +282,13 @@ func (x *Stream) GetIdWindow() *durationpb.Duration {
 		return x.IdWindow
 	}
 	return nil
+}
+
+func (x *Stream) GetKafkaCompactDelete() bool {
+	if x != nil {
+		return x.KafkaCompactDelete
+	}
+	return false
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -2183,7 +2192,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\a\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\a\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2214,7 +2223,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\x121\n" +
 	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\x12)\n" +
 	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\x126\n" +
-	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\"T\n" +
+	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\x120\n" +
+	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
