@@ -33,6 +33,8 @@ type Config struct {
 	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An error ends the Pass.
 	// Default: no pause.
 	Pause func(bytes int64) error
+	// Room reports whether the disk has space to write that many bytes again. Default: it has.
+	Room func(bytes int64) bool
 	// Fetch returns entries of another replica that hold the records [from, to), for Repair. Default: none, and Repair fails.
 	Fetch func(from, to storage.Offset) ([]storage.Entry, error)
 	// Damaged is called with damage that a Pass has met. It returns whether that may soon be repaired. Then the entries stay as they are. It
@@ -54,6 +56,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }
+	}
+	if c.Room == nil {
+		c.Room = func(int64) bool { return true }
 	}
 	if c.Now == nil {
 		c.Now = func() int64 { return 0 }

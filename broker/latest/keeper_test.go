@@ -343,3 +343,20 @@ func TestTombstonesStayAfterWrongTime(t *testing.T) {
 		}
 	}
 }
+
+// A full disk has room for a copy of one segment, but not of the log.
+func TestPassWithLittleRoom(t *testing.T) {
+	var room int64
+	w := newWorld(t, Config{Room: func(bytes int64) bool { return bytes <= room }})
+	for i := range 60 {
+		w.put(false, fmt.Sprint("key-", i/2), fmt.Sprintf("%7000d", i))
+	}
+	if done, err := w.keeper.Pass(); err != nil || done.Segments != 0 {
+		t.Fatalf("without room: %+v, %v", done, err)
+	}
+	room = 40 << 10
+	if done, err := w.keeper.Pass(); err != nil || done.Removed == 0 || done.Into != done.Segments {
+		t.Fatalf("with room for one segment: %+v, %v", done, err)
+	}
+	w.check()
+}

@@ -91,8 +91,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		return done, err
 	}
 	for from := 0; from < len(parts); {
-		to := group(parts, from)
-		if to == from {
+		to := group(parts, from, k.cfg.Room)
+		if to == from || erase == nil && !k.cfg.Room(parts[from].Bytes) { // an erasure must skip nothing
 			from++
 			continue
 		}
@@ -217,13 +217,14 @@ func choose(parts []part) {
 }
 
 // group returns the end of the segments from parts[from] on that are to be rewritten into one; from if there is nothing to do. It adds
-// segments that are not chosen only if they are small, because then one larger segment is better.
-func group(parts []part, from int) (to int) {
-	var size int64
+// segments that are not chosen only if they are small, because then one larger segment is better. It merges only what there is room for.
+func group(parts []part, from int, room func(bytes int64) bool) (to int) {
+	var size, most int64
 	chosen := false
 	for to = from; to < len(parts); to++ {
 		p := &parts[to]
-		if size += p.worth(); to > from && size > mergedBytes || p.damaged || !p.chosen && p.worth() > mergedBytes/smallSegments {
+		size, most = size+p.worth(), most+p.Bytes
+		if to > from && (size > mergedBytes || !room(most)) || p.damaged || !p.chosen && p.worth() > mergedBytes/smallSegments {
 			break
 		}
 		chosen = chosen || p.chosen

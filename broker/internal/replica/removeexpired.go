@@ -66,7 +66,8 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	e.expiring.Lock()
 	defer e.expiring.Unlock()
-	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || !p.RoomToCompact() {
+	room := rs.disk.Space.RoomToRewrite(min(p.Raft.Log().Bounds().Bytes, rs.Config().SegmentBytes))
+	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || !room {
 		return
 	}
 	e.expired = now

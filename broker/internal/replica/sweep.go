@@ -48,11 +48,3 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	}
 	return func() { e.swept(left, filled) }
 }
-
-// RoomToCompact reports whether there is room to write any segment of this replica again.
-func (p *Partition) RoomToCompact() bool {
-	return p.replicas.disk.Space.RoomToRewrite(min(p.Raft.Log().Bounds().Bytes, max(p.replicas.Config().SegmentBytes, mergedBytes)))
-}
-
-// mergedBytes is about the largest segment that compaction makes of smaller ones.
-const mergedBytes = 64 << 20

@@ -31,7 +31,7 @@ func (kp *Keeper) KeepLatest() {
 
 // PassOver looks at one partition.
 func (kp *Keeper) PassOver(p *replica.Partition) {
-	if !kp.disk.MayDelete() || !p.RoomToCompact() {
+	if !kp.disk.MayDelete() || !kp.disk.Space.RoomToRewrite(leastSettled) { // the pass checks the room for each segment
 		return
 	}
 	var done latest.Result
