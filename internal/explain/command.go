@@ -212,7 +212,7 @@ var commandEntries = []Entry{
 	{NotErased, "records are not erased everywhere yet",
 		"`tidewire stream purge` has begun to erase records, and a replica still has them on its disk. The message says which one, and why. " +
 			"The erasure goes on without the command.",
-		"If a node is down, start it: it erases the records when it is back. To see whether all are gone, run the same command again."},
+		"If a node is down, start it: it erases the records when it is back. If its disk is full, free some space. To see whether all are gone, run the same command again."},
 	{BackupFailed, "a backup command failed",
 		"`tidewire backup` has not finished its work, for the reason that the message gives. Earlier backups are as they were.",
 		"Correct that and run the same command again: it continues where this one has ended."},
