@@ -163,6 +163,7 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 	if !strings.Contains(policy, "delete") { // Kafka then ignores the limits
 		return st, nil
 	}
+	st.KafkaCompactDelete = st.KeepLatest > 0
 	// -1 means no limit. Kafka's 0 is the lowest limit, but Tidewire's is none. An age of centuries is no limit either.
 	if ms, err := strconv.ParseInt(values["retention.ms"], 10, 64); err == nil && ms >= 0 && ms <= math.MaxInt64/int64(time.Millisecond) {
 		st.Retention.MaxAge = durationpb.New(time.Duration(max(ms, 1)) * time.Millisecond)

@@ -168,8 +168,12 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 // digest sums up the settings that a mirror takes over only when it is created.
 func digest(st *Stream) string {
 	s := st.Settings
-	sum := sha256.Sum256(fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(), s.Retention.GetMaxRecords(), s.KeepLatest,
-		withoutField(cmp.Or(string(st.JetStream), s.NatsSettings), "subjects")))
+	text := fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(), s.Retention.GetMaxRecords(), s.KeepLatest,
+		withoutField(cmp.Or(string(st.JetStream), s.NatsSettings), "subjects"))
+	if s.KafkaCompactDelete && proto.Size(s.Retention) == 0 { // a limit implies this policy, and such mirrors keep their stored digest
+		text = append(text, " compact,delete"...)
+	}
+	sum := sha256.Sum256(text)
 	return fmt.Sprintf("%x", sum[:8])
 }
 

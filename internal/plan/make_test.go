@@ -94,6 +94,16 @@ func TestForeignThingsStay(t *testing.T) {
 	}
 }
 
+// A limit implies the policy, so only a stream without one needs the note.
+func TestExportNamesALostKafkaPolicy(t *testing.T) {
+	now := stateOf(t, "streams: {a: {keep_latest: 1}, b: {keep_latest: 1, max_age: 1d}, c: {keep_latest: 1}}")
+	now.Streams[0].KafkaCompactDelete, now.Streams[1].KafkaCompactDelete = true, true
+	f, notes := Export(now)
+	if len(f.Streams) != 3 || len(notes) != 1 || !strings.HasPrefix(notes[0], "stream a has cleanup.policy=compact,delete") {
+		t.Errorf("%s%q", f.Text(), notes)
+	}
+}
+
 // Between random sets of rules, the policy itself never allows what it refuses both before and after.
 func TestRulesAreNeverWider(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

@@ -39,8 +39,12 @@ func Export(now *State) (f *File, notes []string) {
 	for _, st := range now.Streams {
 		if why := foreignStream(st); why != "" {
 			notes = append(notes, fmt.Sprintf("stream %s is left out: %s", st.Name, why))
-		} else {
-			f.Streams = append(f.Streams, streamOf(st))
+			continue
+		}
+		s := streamOf(st)
+		f.Streams = append(f.Streams, s)
+		if st.KafkaCompactDelete && s.MaxAge == 0 && s.MaxBytes == 0 && s.MaxRecords == 0 { // a limit implies this policy
+			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
 		}
 	}
 	for _, c := range now.Consumers {

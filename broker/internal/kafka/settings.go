@@ -95,7 +95,7 @@ func (s *settings) retention() wire.Retention {
 // notes returns the change to the notes that a stream has, or nil if they are right.
 func (s *settings) notes(has cluster.Notes) cluster.Notes {
 	policy := ""
-	if s.compacts && !s.keeps && s.limits == (wire.Retention{}) {
+	if s.compacts && !s.keeps {
 		policy = "compact,delete"
 	}
 	if has[cluster.KafkaPolicyNote] == policy {

@@ -117,11 +117,16 @@ func TestSettingsOfTopics(t *testing.T) {
 
 func TestDeleteRecordsNeedsTheDeletePolicy(t *testing.T) {
 	t.Parallel()
-	c := dialRaw(t, loneNode(t))
+	n := loneNode(t)
+	c := dialRaw(t, n)
 	c.create("compacted", 1, "cleanup.policy=compact")
 	c.create("both", 1, "cleanup.policy=compact,delete")
 	c.create("limited", 1, "cleanup.policy=compact,delete", "retention.bytes=5000000")
-	for topic, want := range map[string]*kerr.Error{"compacted": kerr.PolicyViolation, "both": nil, "limited": nil} {
+	c.create("edited", 1, "cleanup.policy=compact,delete", "retention.bytes=5000000")
+	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "edited", cluster.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
+		t.Fatal(err)
+	}
+	for topic, want := range map[string]*kerr.Error{"compacted": kerr.PolicyViolation, "both": nil, "limited": nil, "edited": nil} {
 		c.stores(topic, batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)
 		for _, below := range []int64{1, -1} {
 			told := askRaw[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{

@@ -87,7 +87,7 @@ type Stream struct {
 	// How long each partition remembers the id of a record at least, among its last 262,144 ids: 2 minutes to 365 days. Absent: 2 minutes. The
 	// ids of NATS clients count for the duplicate_window that these have set.
 	IdWindow *durationpb.Duration `protobuf:"bytes,23,opt,name=id_window,json=idWindow,proto3" json:"id_window,omitempty"`
-	// Whether a Kafka client has set cleanup.policy=compact,delete without limits. Set by the node. CreateStream takes it only with restoring.
+	// Whether a Kafka client has set cleanup.policy=compact,delete. Set by the node. CreateStream takes it only with restoring.
 	KafkaCompactDelete bool `protobuf:"varint,24,opt,name=kafka_compact_delete,json=kafkaCompactDelete,proto3" json:"kafka_compact_delete,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

@@ -120,6 +120,17 @@ func TestSettings(t *testing.T) {
 	}
 }
 
+// Without limits, only the policy says whether the target accepts DeleteRecords.
+func TestCompactDeleteWithoutLimits(t *testing.T) {
+	m := newMoving(t, 1, map[string]string{"cleanup.policy": "compact,delete", "retention.ms": "-1"})
+	m.once()
+	_, err := m.admin.AlterTopicConfigs(m.ctx, []kadm.AlterConfig{{Name: "cleanup.policy", Value: kmsg.StringPtr("compact")}}, m.topic)
+	m.must(err)
+	m.once("the settings of the stream have changed at the source")
+	m.ends(m.promote(), 0)
+	m.ends(m.start("export"), 0, "stream "+m.topic+" has cleanup.policy=compact,delete")
+}
+
 // The time of a record stays. The stored time, by which a reader seeks, neither goes back nor is in the future.
 func TestTimes(t *testing.T) {
 	m, now := newMoving(t, 1, map[string]string{"retention.ms": "-1"}), time.Now()
