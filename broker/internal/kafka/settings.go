@@ -34,6 +34,7 @@ type settings struct {
 	limits   wire.Retention
 	compacts bool
 	keeps    bool // the policy lacks "delete", so the limits do not apply
+	implied  bool // no client has set the policy: it follows from the limits
 }
 
 // set changes a setting; a nil value means its default.
@@ -54,6 +55,7 @@ func (s *settings) set(name string, value *string) (err error) {
 	case name == cleanupPolicy:
 		policies := strings.Split(strings.ReplaceAll(text, " ", ""), ",")
 		s.compacts, s.keeps = slices.Contains(policies, "compact"), !slices.Contains(policies, "delete")
+		s.implied = false
 		if slices.ContainsFunc(policies, func(p string) bool { return p != "compact" && p != "delete" }) {
 			err = refused(kerr.InvalidConfig, "%s is %q. Use delete, compact, or both with a comma.", name, text)
 		}
@@ -95,7 +97,7 @@ func (s *settings) retention() wire.Retention {
 // notes returns the change to the notes that a stream has, or nil if they are right.
 func (s *settings) notes(has cluster.Notes) cluster.Notes {
 	policy := ""
-	if s.compacts && !s.keeps {
+	if s.compacts && !s.keeps && (!s.implied || s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
 		policy = "compact,delete"
 	}
 	if has[cluster.KafkaPolicyNote] == policy {
@@ -106,9 +108,9 @@ func (s *settings) notes(has cluster.Notes) cluster.Notes {
 
 // settingsIn returns the settings that a stream has.
 func settingsIn(st *cluster.Stream) settings {
-	compacts := st.KeepLatest > 0
-	deletes := st.Retention != wire.Retention{} || st.Notes[cluster.KafkaPolicyNote] != ""
-	return settings{limits: st.Retention, compacts: compacts, keeps: compacts && !deletes}
+	compacts, implied := st.KeepLatest > 0, st.Notes[cluster.KafkaPolicyNote] == ""
+	deletes := st.Retention != wire.Retention{} || !implied
+	return settings{limits: st.Retention, compacts: compacts, keeps: compacts && !deletes, implied: implied}
 }
 
 // settingsOf returns what clients learn of the settings of a stream.

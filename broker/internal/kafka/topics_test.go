@@ -139,6 +139,25 @@ func TestDeleteRecordsNeedsTheDeletePolicy(t *testing.T) {
 	c.holds("compacted", 0, "live")
 }
 
+// A policy that only a limit implies ends with that limit, also if a client has changed another setting meanwhile.
+func TestImpliedPolicyIsNotStored(t *testing.T) {
+	t.Parallel()
+	n := loneNode(t)
+	c := dialRaw(t, n)
+	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "keys", KeepLatest: 1, Retention: wire.Retention{MaxBytes: 5_000_000}})
+	altered := askRaw[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "keys",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("100000")}}}}}).Resources[0]
+	wantCode(t, altered.ErrorCode, altered.ErrorMessage, nil, "")
+	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "keys", cluster.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
+		t.Fatal(err)
+	}
+	c.stores("keys", batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)
+	told := askRaw[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: "keys", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 1}}}}}).Topics[0].Partitions[0]
+	wantCode(t, told.ErrorCode, nil, kerr.PolicyViolation, "")
+}
+
 // A backup has the settings that the admin API shows, and a restore creates the stream from them.
 func TestRestoreKeepsTheCleanupPolicy(t *testing.T) {
 	t.Parallel()
