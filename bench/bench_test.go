@@ -232,6 +232,17 @@ func TestReplayTimeout(t *testing.T) {
 	t.Error("no record arrives")
 }
 
+// On a busy machine, a short run can be over before its sender starts.
+func TestLateSenderMeasuresOneRecord(t *testing.T) {
+	addr := startNode(t)
+	for _, inFlight := range []int{1, 1024} {
+		r, err := Publish(t.Context(), PublishConfig{Server: addr, InFlight: inFlight, Warmup: -1, Duration: time.Nanosecond})
+		if err != nil || r.Records != 1 || r.Took <= 0 {
+			t.Errorf("%d in flight: %+v, %v", inFlight, r, err)
+		}
+	}
+}
+
 // Publish sends the warm-up but does not count it.
 func TestWarmup(t *testing.T) {
 	addr := startNode(t)

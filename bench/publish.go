@@ -265,7 +265,8 @@ func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, mea
 		began = s.clock.now()
 	}
 	measure = began >= int64(s.cfg.Warmup)
-	over = s.quota > 0 && measured == s.quota || s.cfg.Duration > 0 && began >= int64(s.cfg.Warmup+s.cfg.Duration)
+	started := i > 0 || s.pacer.interval > 0 // on a busy machine, a short run can be over before its first record
+	over = s.quota > 0 && measured == s.quota || started && s.cfg.Duration > 0 && began >= int64(s.cfg.Warmup+s.cfg.Duration)
 	return began, measure, over || ctx.Err() != nil
 }
 
