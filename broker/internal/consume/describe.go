@@ -225,28 +225,52 @@ func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, e
 	return all, answered, err
 }
 
-// Consumers implements admin.Consumers.
+// Consumers implements admin.Consumers. If all nodes answer and none leads a partition, that partition is usually new or
+// changes its leader. Consumers then asks again, for up to peer.StatusTime in all.
 func (cs *Consumers) Consumers(ctx context.Context, name string) (found []admin.ConsumerState, silent []admin.SilentPartition) {
-	return cs.describe(ctx, consumersRequest{Name: name})
-}
-
-// Routine is Consumers for all of them, and reads less. More of its numbers of records are upper limits.
-func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
-	return cs.describe(ctx, consumersRequest{Routine: true})
-}
-
-func (cs *Consumers) describe(ctx context.Context, r consumersRequest) (found []admin.ConsumerState, silent []admin.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, answered, _ := cs.everywhere(ctx, r, nil) // answered says more than the error
-	for _, st := range cs.Catalog.State().Living() {
+	request, streams := consumersRequest{Name: name}, cs.Catalog.State().Living()
+	found, silent, err := cs.describe(ctx, request, streams)
+	for wait := 10 * time.Millisecond; err == nil && len(silent) > 0; wait = min(2*wait, peer.StatusTime/8) {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return found, silent
+		}
+		foundNow, silentNow, err := cs.describe(ctx, request, streams)
+		if err != nil {
+			break // the previous round has the answers of all nodes
+		}
+		found, silent = foundNow, silentNow
+	}
+	return found, silent
+}
+
+// Routine is Consumers for all of them, but asks once and reads less. More of its numbers of records are upper limits.
+func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	found, silent, _ = cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
+	return found, silent
+}
+
+// describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
+// error names the nodes that did not answer; the other results are valid with it.
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []admin.ConsumerState, silent []admin.SilentPartition, err error) {
+	found, answered, err := cs.everywhere(ctx, r, nil)
+	catalog := cs.Catalog.State()
+	for _, st := range streams {
+		if now := catalog.Streams[st.ID]; now == nil || now.Deleted != 0 {
+			continue
+		}
 		for i, p := range st.Partitions {
 			if !answered[p.Group] {
 				silent = append(silent, admin.SilentPartition{Stream: st, Partition: uint32(i)})
 			}
 		}
 	}
-	return found, silent
+	return found, silent, err
 }
 
 // ChangeConsumer implements admin.Consumers.

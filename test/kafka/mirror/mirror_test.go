@@ -123,6 +123,7 @@ func TestSettings(t *testing.T) {
 // Without limits, only the policy says whether the target accepts DeleteRecords.
 func TestCompactDeleteWithoutLimits(t *testing.T) {
 	m := newMoving(t, 1, map[string]string{"cleanup.policy": "compact,delete", "retention.ms": "-1"})
+	m.ownNode(true) // export reads all streams of a node
 	m.once()
 	_, err := m.admin.AlterTopicConfigs(m.ctx, []kadm.AlterConfig{{Name: "cleanup.policy", Value: kmsg.StringPtr("compact")}}, m.topic)
 	m.must(err)

@@ -1,0 +1,43 @@
+package consume_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A new stream is in the catalog before its partitions have leaders.
+func TestListWhileStreamsAreCreatedAndDeleted(t *testing.T) {
+	n := nodetest.StartNode(t, t.TempDir())
+	api := nodetest.Administer(t, n)
+	orders := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	nodetest.PutConsumer(t, n, orders.ID, "billing", nodetest.Positions("orders"))
+
+	var lister sync.WaitGroup
+	defer lister.Wait()
+	changing, done := context.WithCancel(t.Context())
+	defer done()
+	lister.Go(func() {
+		for changing.Err() == nil && !t.Failed() {
+			began := time.Now()
+			found, silent := n.Consumers.Consumers(t.Context(), "")
+			if time.Since(began) >= peer.StatusTime {
+				continue // on an overloaded machine, the node is right to stop waiting
+			}
+			if len(found) != 1 || len(silent) > 0 {
+				t.Errorf("%d consumers and %d silent partitions, want 1 and 0", len(found), len(silent))
+			}
+		}
+	})
+	for i := range 5 {
+		st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("new", i), Partitions: 2})
+		nodetest.Grow(t, n, st.Name, 4)
+		api.Delete(st.Name)
+	}
+}
