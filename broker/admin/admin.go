@@ -224,3 +224,11 @@ func (s *Server) Stop(ctx context.Context) {
 	defer stop()
 	s.grpc.GracefulStop()
 }
+
+// confirm waits until this node knows all streams that were created before the call; see Config.Confirm.
+func (s *Server) confirm(ctx context.Context) error {
+	if s.cfg.Confirm == nil {
+		return nil
+	}
+	return s.cfg.Confirm(ctx)
+}

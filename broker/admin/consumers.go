@@ -285,6 +285,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	if err != nil {
 		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
 	}
+	unconfirmed := s.confirm(ctx)
 	found, silent := all.Consumers(ctx, "")
 	sees := s.sees(ctx)
 	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
@@ -296,6 +297,9 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 		size = 100
 	}
 	out := &adminv1.ListConsumersResponse{Unanswered: unanswered(silent, func(st *cluster.Stream) bool { return (r.Stream == "" || st.Name == r.Stream) && sees(st) })}
+	if unconfirmed != nil && len(out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
+		return nil, unconfirmed
+	}
 	unaudited := func(_ auth.Action, _ string, filters ...string) error { // a list is no attempt to use what it leaves out
 		if s.cfg.MayRead != nil && !s.cfg.MayRead(Caller(ctx), filters) {
 			return auth.ErrDenied
@@ -365,11 +369,14 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 	if err := wire.ValidConsumerName(name); err != nil {
 		return nil, nil, nil, badField("consumer", "%v", err)
 	}
+	unconfirmed := s.confirm(ctx)
 	found, silent = all.Consumers(ctx, name)
 	if len(found) == 0 {
 		said := "there is no consumer " + name
 		if len(silent) > 0 {
 			said += ", or only in partitions that do not answer"
+		} else if unconfirmed != nil {
+			return nil, nil, nil, unconfirmed
 		}
 		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}

@@ -488,8 +488,8 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	if err != nil {
 		return nil, err
 	}
-	if r.Confirmed && s.cfg.Confirm != nil {
-		if err := s.cfg.Confirm(ctx); err != nil {
+	if r.Confirmed {
+		if err := s.confirm(ctx); err != nil {
 			return nil, err
 		}
 	}
