@@ -371,12 +371,12 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 	}
 	unconfirmed := s.confirm(ctx)
 	found, silent = all.Consumers(ctx, name)
-	if len(found) == 0 {
+	if len(found) == 0 && unconfirmed != nil {
+		return nil, nil, nil, unconfirmed
+	} else if len(found) == 0 {
 		said := "there is no consumer " + name
 		if len(silent) > 0 {
 			said += ", or only in partitions that do not answer"
-		} else if unconfirmed != nil {
-			return nil, nil, nil, unconfirmed
 		}
 		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}
@@ -389,6 +389,9 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		return nil, nil, nil, denied
 	}
 	slices.SortFunc(found, byPartition)
+	if unconfirmed != nil && len(silentFor(found, silent, nil)) == 0 { // the consumer would look complete, as in ListConsumers
+		return nil, nil, nil, unconfirmed
+	}
 	return all, found, silent, nil
 }
 

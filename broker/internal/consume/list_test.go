@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
@@ -26,10 +27,15 @@ import (
 // A new stream is in the catalog before its partitions have leaders.
 func TestListWhileStreamsAreCreatedAndDeleted(t *testing.T) {
 	n := nodetest.StartNode(t, t.TempDir())
-	api := nodetest.Administer(t, n)
 	orders := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
 	nodetest.PutConsumer(t, n, orders.ID, "billing", nodetest.Positions("orders"))
+	nodetest.Eventually(t, "no list times out", func() bool { return !listDuringChanges(t, n) })
+}
 
+// listDuringChanges lists the one consumer of n in a loop, while it creates, grows and deletes streams. It reports
+// whether a list timed out, which is right on an overloaded machine.
+func listDuringChanges(t *testing.T, n *node.Node) bool {
+	api, timedOut := nodetest.Administer(t, n), false
 	var lister sync.WaitGroup
 	defer lister.Wait()
 	changing, done := context.WithCancel(t.Context())
@@ -39,18 +45,20 @@ func TestListWhileStreamsAreCreatedAndDeleted(t *testing.T) {
 			began := time.Now()
 			found, silent := n.Consumers.Consumers(t.Context(), "")
 			if time.Since(began) >= peer.StatusTime {
-				continue // on an overloaded machine, the node is right to stop waiting
-			}
-			if len(found) != 1 || len(silent) > 0 {
+				timedOut = true
+			} else if len(found) != 1 || len(silent) > 0 {
 				t.Errorf("%d consumers and %d silent partitions, want 1 and 0", len(found), len(silent))
 			}
 		}
 	})
-	for i := range 5 {
-		st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("new", i), Partitions: 2})
+	for range 5 {
+		st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("new", len(n.Catalog.State().Streams)), Partitions: 2})
 		nodetest.Grow(t, n, st.Name, 4)
 		api.Delete(st.Name)
 	}
+	done()
+	lister.Wait()
+	return timedOut
 }
 
 func TestListAtANodeWhoseCatalogLags(t *testing.T) {
@@ -87,7 +95,10 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 		}
 		return complete
 	}
-	nodetest.Eventually(t, "the node serves the empty list", func() bool { return lists(0) })
+	both := nodetest.Positions("old", "orders")
+	old := nodetest.CreateOn(t, nodes[lagging], cluster.StreamSpec{Name: "old"})
+	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, old), old.ID, "audit", both)
+	nodetest.Eventually(t, "the node lists the first consumer", func() bool { return lists(1) })
 
 	holds[lagging].Lock()
 	release := sync.OnceFunc(holds[lagging].Unlock)
@@ -95,14 +106,21 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 	nodetest.AddRules(t, nodes[0], nodetest.Allow(nodetest.Reader, auth.RightRead, "orders"))
 	orders := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
 	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, orders), orders.ID, "billing", nodetest.Positions("orders"))
+	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, orders), orders.ID, "audit", both)
 
-	var listing sync.WaitGroup
-	listing.Go(func() { lists(1) })
+	var calls sync.WaitGroup
+	calls.Go(func() { lists(2) })
+	calls.Go(func() {
+		seek := &adminv1.SeekConsumerRequest{Consumer: "audit", To: &adminv1.SeekConsumerRequest_First{First: true}}
+		if got, err := api.SeekConsumer(t.Context(), seek); status.Code(err) != codes.Unavailable {
+			t.Errorf("SeekConsumer moved %d of 2 partitions: %v, want Unavailable", len(got.GetSeeks()), err)
+		}
+	})
 	_, err = api.GetConsumer(t.Context(), &adminv1.GetConsumerRequest{Consumer: "billing"})
 	if status.Code(err) != codes.Unavailable {
 		t.Errorf("GetConsumer: %v, want Unavailable", err)
 	}
-	listing.Wait()
+	calls.Wait()
 	release()
-	nodetest.Eventually(t, "the list is complete", func() bool { return lists(1) })
+	nodetest.Eventually(t, "the list is complete", func() bool { return lists(2) })
 }
