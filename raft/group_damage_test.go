@@ -414,15 +414,16 @@ func TestTornLogsOfAllReplicas(t *testing.T) {
 
 // All nodes lose power during a write, and one of them never comes back. The others must continue without it.
 func TestTornLogsWithoutOneReplica(t *testing.T) {
-	g := newTrio(t, func(_ ServerID, c *PartitionConfig) {
-		c.HeartbeatTimeout, c.ElectionTimeout = 100*time.Millisecond, 100*time.Millisecond
-	})
+	g := newTrio(t, lasting) // a new leader would write after the record, which then is not the tail
 	must(t, g.leader().publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 500)).Err)
 	for _, p := range g.replicas {
 		eventually(t, "the record", func() bool { return p.node.log.Bounds().End == 1 })
 	}
 	nodes := g.killAll()
 	defer g.close()
+	g.change = func(_ ServerID, c *PartitionConfig) {
+		c.HeartbeatTimeout, c.ElectionTimeout = 100*time.Millisecond, 100*time.Millisecond
+	}
 	for _, id := range []ServerID{"2.1", "3.1"} {
 		nodes[id].damage(batch(7, 0, 500), batch(7, 0, 500))
 		nodes[id].open()
