@@ -3,6 +3,7 @@
 package test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -165,19 +166,17 @@ func TestSmallCgroup(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	stop := make(chan struct{})
+	attack, stop := context.WithCancel(t.Context())
+	defer stop()
 	var clients sync.WaitGroup
 	repeat := func(clientCount int, f func(c *hostileConn)) {
 		for range clientCount {
 			clients.Go(func() {
-				for {
-					select {
-					case <-stop:
-						return
-					default:
-					}
-					if c := dialHostile(s.Address()); c != nil {
+				for attack.Err() == nil {
+					if c := dialHostile(attack, s.Address()); c != nil {
+						release := context.AfterFunc(attack, func() { _ = c.Close() })
 						f(c)
+						release()
 						_ = c.Close()
 					}
 				}
@@ -234,11 +233,11 @@ func TestSmallCgroup(t *testing.T) {
 	})
 
 	most := int64(0)
-	for range 6 {
+	for round, began := 0, time.Now(); round < 6 || time.Since(began) < 5*time.Second; round++ { // the buffers need time to fill
 		await(t, j, s, 50)
 		most = max(most, group.Resident(t))
 	}
-	close(stop)
+	stop()
 	clients.Wait()
 	await(t, j, s, 1000)
 	p.Finish(t)
@@ -251,8 +250,8 @@ func TestSmallCgroup(t *testing.T) {
 type hostileConn struct{ net.Conn }
 
 // dialHostile returns nil if the node does not accept the connection.
-func dialHostile(address string) *hostileConn {
-	conn, err := net.Dial("tcp", address)
+func dialHostile(ctx context.Context, address string) *hostileConn {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil
 	}

@@ -383,7 +383,7 @@ func (s *session) closed(err error) {
 		s.disconnect()
 	}
 	s.charge(0)
-	s.server.Inbound.Add(-s.partial)
+	s.hold(0)
 	s.endConversations()
 	if err != nil {
 		s.log.Debug("client disconnected", zap.Error(err))
