@@ -354,7 +354,7 @@ func (t *trio) killAll() map[ServerID]*testNode {
 // If the last write of a log is damaged, it looks like a torn tail, because no later write proves that it was synced. 2.1 and the leader
 // have acknowledged a record, and 2.1 loses it in this way. 2.1 must not help 3.1, which never had the record, to become leader.
 func TestAReplicaWithATornLogDoesNotOutvoteTheOthers(t *testing.T) {
-	g := newTrio(t, nil)
+	g := newTrio(t, lasting)
 	leader := g.leader()
 	must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 500)).Err)
 	eventually(t, "3.1", func() bool { return g.replicas["3.1"].HighWatermark() == 1 })
@@ -362,6 +362,7 @@ func TestAReplicaWithATornLogDoesNotOutvoteTheOthers(t *testing.T) {
 	must(t, leader.publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 500)).Err)
 	nodes := g.killAll()
 	defer g.close()
+	g.change = nil // from here on, the test needs elections
 	nodes["2.1"].damage(batch(7, 1, 500), batch(7, 1, 500))
 	g.net.isolate("3.1", false)
 	var asked atomic.Int32
@@ -389,7 +390,7 @@ func TestAReplicaWithATornLogDoesNotOutvoteTheOthers(t *testing.T) {
 
 // All nodes lose power during a write.
 func TestTornLogsOfAllReplicas(t *testing.T) {
-	g := newTrio(t, nil)
+	g := newTrio(t, lasting)
 	leader := g.leader()
 	for i := range uint64(3) {
 		must(t, leader.publish(&Pending{Producer: 7, Sequence: i, Count: 1}, batch(7, i, 500)).Err)
@@ -399,6 +400,7 @@ func TestTornLogsOfAllReplicas(t *testing.T) {
 	}
 	nodes := g.killAll()
 	defer g.close()
+	g.change = nil // from here on, the test needs elections
 	for id, n := range nodes {
 		n.damage(batch(7, 2, 500), batch(7, 2, 500))
 		n.open()
