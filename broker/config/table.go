@@ -148,7 +148,8 @@ var table = finish([]Setting{
 			"and closes slow clients sooner. " + defaultAtMost},
 	{Key: "memory.inbound-bytes", Kind: Bytes, Default: "1/24 of the limit", Example: "64MiB", Min: wire.MaxBatch, Max: 1 << 44,
 		field: func(c *Config) any { return &c.InboundMemory },
-		Doc:   "bytes of frames that have arrived only in part. Above this, the node closes connections, those with the largest frames first. " + defaultAtMost},
+		Doc: "bytes of frames that have arrived only in part. Above this, the node closes a connection that waits with a large one. " +
+			"Native connections that have had an ack share a quarter more. " + defaultAtMost},
 
 	{Key: "timeouts.handshake", Kind: Duration, Min: ms, Max: day, field: func(c *Config) any { return &c.HandshakeTimeout },
 		Doc: "how long a new connection may take to send HELLO"},

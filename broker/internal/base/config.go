@@ -138,8 +138,9 @@ type Config struct {
 	// OutboundMemory bounds the bytes that the node has written and clients have not taken. Beyond it the node reads nothing more for a
 	// client that has more than a little of them waiting, until the client has read. Default: a twelfth of MemoryLimit, at most 256 MiB.
 	OutboundMemory int64
-	// InboundMemory bounds the bytes of frames that have not arrived whole, on all connections. Beyond it the node closes connections,
-	// those with the largest frames first. Default: a 24th of MemoryLimit, at most 256 MiB.
+	// InboundMemory bounds the bytes of frames that have not arrived whole, on all connections. Beyond it the node closes connections that
+	// have a large part of them. Native connections that have had an ack share a quarter more.
+	// Default: a 24th of MemoryLimit, at most 256 MiB.
 	InboundMemory int64
 	// InFlightBytes is how many bytes of batches one connection may have unacknowledged. Default 16 MiB; at least wire.MaxBatch.
 	InFlightBytes int64

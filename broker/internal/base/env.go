@@ -60,7 +60,9 @@ type Env struct {
 	Closures    Closures
 	Outbound    atomic.Int64 // bytes that clients have not taken, and that reads for them may take
 	Inbound     atomic.Int64 // bytes that have arrived and are not served yet, most of them of unfinished frames
-	Memory      *quota.Memory
+	// InboundReserve counts the incomplete frames of producers that had no room in Inbound.
+	InboundReserve atomic.Int64
+	Memory         *quota.Memory
 }
 
 // New returns the Env of a node that lives until ctx ends. cfg has its defaults.

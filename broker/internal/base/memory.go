@@ -3,7 +3,7 @@ package base
 // How a node divides Config.MemoryLimit. These shares bound what clients can make the node hold, so that no client can end the process:
 //
 //   - PublishMemory, HotMemory and OutboundMemory: a twelfth each, and at most 256 MiB
-//   - InboundMemory: half a twelfth, as gnet's buffers grow by doubling, and at most 256 MiB
+//   - InboundMemory: half a twelfth, as gnet's buffers grow by doubling, and at most 256 MiB; and its reserve
 //   - the budgets of package quota, which has conversations and all that clients of the other protocols keep
 //   - connections: an eighth
 //
@@ -12,6 +12,8 @@ package base
 const (
 	bufferShare     = 12
 	connectionShare = 8
+	// InboundReserveShare makes the reserve for producers a quarter of InboundMemory, in addition to it.
+	InboundReserveShare = 4
 
 	largestBuffer = 256 << 20
 	// largestBuffers is how much of MemoryLimit the four memory settings may take together, however they are set. The remaining quarter is

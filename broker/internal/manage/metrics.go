@@ -60,7 +60,7 @@ func (mg *Manager) Measure() telemetry.State {
 			{Name: "publish", Used: mg.disk.Budget.Used(), Limit: mg.disk.Budget.Limit()},
 			{Name: "hot", Used: mg.disk.Hot.Used(), Limit: mg.disk.Hot.Limit()},
 			{Name: "outbound", Used: mg.Outbound.Load(), Limit: cfg.OutboundMemory},
-			{Name: "inbound", Used: mg.Inbound.Load(), Limit: cfg.InboundMemory},
+			{Name: "inbound", Used: mg.Inbound.Load() + mg.InboundReserve.Load(), Limit: cfg.InboundMemory},
 		},
 		PoolBytes: mg.disk.Pool.Bytes(), WriteAge: mg.replicas.WriteAge(), Failed: mg.Err() != nil, AuditDropped: mg.guard.Audit.Dropped.Load(),
 		Groups: 1, CommitLag: mg.Catalog.CommitLag(), ConsumerStalled: mg.consumers.StalledFor(), Held: make(map[string]telemetry.Held),

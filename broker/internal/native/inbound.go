@@ -2,6 +2,8 @@ package native
 
 import (
 	"errors"
+	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -9,14 +11,16 @@ import (
 
 // inbound is what a session knows of the bytes that gnet keeps for it because they are not served yet.
 type inbound struct {
-	need    int       // bytes that must have arrived before decoding goes on
-	costly  bool      // the last frame may have taken long: the next one waits if the turn is over
-	gaveWay bool      // the session waits for its next turn: resume will be called
-	asked   int       // requests served since waiting was set
-	waiting int       // bytes that had arrived then and are not served yet: the client sent them without the answers to these requests
-	partial int64     // bytes of this session in Env.Inbound
-	class   sizeClass // where this session counts in Server.frameSizes
-	ignored int64     // bytes that came after the connection was refused
+	need    int   // bytes that must have arrived before decoding goes on
+	costly  bool  // the last frame may have taken long: the next one waits if the turn is over
+	gaveWay bool  // the session waits for its next turn: resume will be called
+	asked   int   // requests served since waiting was set
+	waiting int   // bytes that had arrived then and are not served yet: the client sent them without the answers to these requests
+	partial int64 // bytes of this session in Env.Inbound
+	ignored int64 // bytes that came after the connection was refused
+
+	hadAck   bool  // the node has acked a batch of this session, so it may use the reserve
+	reserved int64 // bytes of this session in Env.InboundReserve
 }
 
 const (
@@ -145,6 +149,46 @@ func frameSize(b []byte) int {
 		return 4 // enough to refuse a length
 	}
 	return 4 + int(uint32(b[0])|uint32(b[1])<<8|uint32(b[2])<<16|uint32(b[3])<<24)
+}
+
+// countPartial brings the node's count of bytes that wait to be served up to date with this session's. It ends the session if they are too
+// many and this session has a large part of them, unless that fits into the reserve.
+func (s *session) countPartial() {
+	s.leaveReserve()
+	now := int64(s.conn.InboundBuffered())
+	total := s.server.Inbound.Add(now - s.partial)
+	s.partial = now
+	if limit := s.server.Config().InboundMemory; total > limit && now > s.server.Config().SmallPart() && s.state < stateClosing {
+		if s.enterReserve() {
+			return
+		}
+		s.fatal(&wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(limit),
+			Message: fmt.Sprintf("%d bytes of frames that have not arrived whole wait in this node, limit %d: connect again and send them without pauses", total, limit)})
+	}
+}
+
+// enterReserve moves the bytes of a producer from the budget to the reserve, if they fit. A read often ends inside a
+// frame, so the session that exceeds the budget may be healthy, while stalled clients hold the memory. To close the
+// sessions with the largest frames instead would starve producers of large records.
+func (s *session) enterReserve() bool {
+	if !s.hadAck {
+		return false
+	}
+	s.reserved = s.partial
+	if s.server.InboundReserve.Add(s.reserved) > s.server.Config().InboundMemory/base.InboundReserveShare {
+		s.leaveReserve()
+		return false
+	}
+	s.server.Inbound.Add(-s.partial)
+	s.partial = 0
+	return true
+}
+
+func (s *session) leaveReserve() {
+	if s.reserved > 0 {
+		s.server.InboundReserve.Add(-s.reserved)
+		s.reserved = 0
+	}
 }
 
 // discard drops what arrives after the connection was refused. A client that keeps sending is disconnected.

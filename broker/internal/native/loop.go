@@ -58,7 +58,6 @@ type mailbox struct {
 	advanced []*watch       // partitions whose high watermark moved
 	reads    []*cursor      // cursors whose read has ended
 	calls    []func()       // for rare events
-	makeRoom bool           // the inbound budget is exceeded
 }
 
 func (l *Loop) postAdvanced(w *watch) {
@@ -186,12 +185,9 @@ func (l *Loop) empty() {
 		f()
 		mail.calls[i] = nil
 	}
-	if mail.makeRoom {
-		l.makeRoom()
-	}
 	l.flush()
 	l.mu.Lock()
-	l.spare = mailbox{done: mail.done[:0], advanced: mail.advanced[:0], reads: mail.reads[:0], calls: mail.calls[:0]}
+	l.spare = mailbox{mail.done[:0], mail.advanced[:0], mail.reads[:0], mail.calls[:0]}
 	l.mu.Unlock()
 }
 

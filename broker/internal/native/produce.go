@@ -76,6 +76,7 @@ func (p *producer) count(pub *publication) {
 }
 
 func (p *producer) acked(pub *publication) {
+	p.session.hadAck = true
 	a := &p.ack
 	if p.gather && a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset) &&
 		a.Epoch == uint64(pub.Term) && a.Quorum == pub.Quorum && a.Voters == pub.Voters {

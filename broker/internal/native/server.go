@@ -44,7 +44,6 @@ type Server struct {
 	storeReaders  *readers      // for cursors that wait for the object store, so that those that read the disk do not wait behind them
 	describing    chan struct{} // holds one item while a long TOPOLOGY is made
 	streamWatches atomic.Int64  // how many streamWatch there are
-	frameSizes    frameSizes
 	publications  sync.Pool
 }
 

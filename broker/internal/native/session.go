@@ -383,7 +383,8 @@ func (s *session) closed(err error) {
 		s.disconnect()
 	}
 	s.charge(0)
-	s.hold(0)
+	s.server.Inbound.Add(-s.partial)
+	s.leaveReserve()
 	s.endConversations()
 	if err != nil {
 		s.log.Debug("client disconnected", zap.Error(err))
