@@ -77,7 +77,7 @@ func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 		return false
 	}
 	age, slowest := now.Sub(s.progress.frameBegan), float64(slowestFrame)
-	if s.server.Inbound.Load() > s.server.Config().InboundMemory/2 { // the others need the memory
+	if s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2 { // the others need the memory
 		limit, slowest = limit/8, slowest*8
 	}
 	return silent > limit || age > limit && float64(s.conn.InboundBuffered()) < slowest*age.Seconds()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/native"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -14,13 +15,16 @@ import (
 func TestInboundReserve(t *testing.T) {
 	t.Parallel()
 	const limit = 2 * wire.MaxBatch
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.InboundMemory, c.FrameTimeout = limit, time.Hour })
+	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+		c.InboundMemory, c.FrameTimeout, c.IdleTimeout = limit, time.Hour, time.Hour
+	})
 	holds := func(what string, reserved int) {
 		t.Helper()
 		Until(t, what, func() bool { return n.Inbound.Load() == limit && n.InboundReserve.Load() == int64(reserved) })
 	}
-	for range 2 {
-		Connect(t, n).Send(wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))[:limit/2])
+	stalled := []*WireClient{Connect(t, n), Connect(t, n)}
+	for _, p := range stalled {
+		p.Send(wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))[:limit/2])
 	}
 	holds("the budget is full", 0)
 
@@ -52,4 +56,15 @@ func TestInboundReserve(t *testing.T) {
 	holds("the next frame is in the reserve", part)
 	third.Conn.Close()
 	holds("a closed connection frees the reserve", 0)
+
+	// A frame in the reserve has the short timeout, even if the budget is free again.
+	fourth, _ := begin(true)
+	holds("the last frame is in the reserve", part)
+	for _, p := range stalled {
+		p.Conn.Close()
+	}
+	Until(t, "the budget is free", func() bool { return n.Inbound.Load() == 0 })
+	onSession(n, func(s *native.Session) { s.CheckDeadlines(time.Now().Add(time.Hour / 4)) })
+	fourth.RecvError(wire.CodeIdle)
+	Until(t, "the reserve is free", func() bool { return n.InboundReserve.Load() == 0 })
 }
