@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -152,14 +153,26 @@ func (v *Volume) awaitClosed() error {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for deadline := time.Now().Add(unmountTime); ; <-again.C {
-		f, err := os.OpenFile(v.loop.Name(), os.O_RDONLY|unix.O_EXCL, 0) // fails while a file system uses the device
+		err := v.checkUnused()
 		if err == nil {
-			return f.Close()
+			return nil
 		}
 		if !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
 			return fmt.Errorf("another process has a copy of the mount %s: %w", v.Dir(), err)
 		}
 	}
+}
+
+// checkUnused returns EBUSY while a file system uses the device. No test forks meanwhile: the child would keep the
+// exclusive descriptor until its exec, and a mount would fail.
+func (v *Volume) checkUnused() error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	f, err := os.OpenFile(v.loop.Name(), os.O_RDONLY|unix.O_EXCL, 0)
+	if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 // unmountPath tries again until the last file is closed. The kernel closes the files of a killed process some time after its end, without
