@@ -108,6 +108,7 @@
 //   - installSnapshot leaves a stale last entry, #697. It never runs (group_install.go).
 //   - The term and the candidate of a vote are two writes, #661. Here they are one write (stable.go).
 //   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (group_transport.go).
+//   - A candidate may keep a failed leader for ever, and refuse all pre-votes. Here it forgets that leader (group_vote.go).
 //   - A leadership transfer may never end, #696. The group then restarts raft (partition_flight.go).
 //   - A pipeline may wait for ever, #612. Here there is no pipeline (group_transport.go).
 //   - If the transport lacks one method, raft silently disables pre-vote. The transport has it (group_transport.go).

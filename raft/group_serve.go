@@ -86,6 +86,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
 			return nil, err
 		}
+		run.forgetLeaderIfCandidate()
 	case *hraft.TimeoutNowRequest:
 	default:
 		return nil, fmt.Errorf("%w: %T", ErrRefused, request)

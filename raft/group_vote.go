@@ -47,6 +47,18 @@ func (t *transport) deliverVote(request any) (any, error) {
 	return response, err
 }
 
+// forgetLeaderIfCandidate lets a candidate grant pre-votes.
+//
+// After Campaign or a transfer, raft 1.7.3 stays a candidate when it hears from the winner of its term, but notes the
+// winner as its leader. It refuses pre-votes while it has a leader, and only a follower times its leader out. If the
+// winner failed then, the candidate would never vote again. A heartbeat without a sender clears the leader.
+func (r *run) forgetLeaderIfCandidate() {
+	term := r.raft.CurrentTerm() // read first, so that raft ignores the heartbeat if it has a later term by then
+	if _, leader := r.raft.LeaderWithID(); leader != "" && r.raft.State() == hraft.Candidate {
+		_, _ = r.trans.deliver(&hraft.AppendEntriesRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}, Term: term})
+	}
+}
+
 // undecided reports whether this replica is in a term in which it knows no leader, and has voted for no other replica.
 func (g *Group) undecided(term uint64) bool {
 	return uint64(g.Term()) == term && g.Leader() == "" && g.votes.term.Load() != term

@@ -93,3 +93,26 @@ func TestLongerLogStandsNext(t *testing.T) {
 		}
 	})
 }
+
+// Two replicas campaign in one term. The loser gets one heartbeat from the winner, which then fails. The loser's log is
+// too short for it to lead, so it must vote for the third replica.
+func TestLoserOfACampaignVotesAfterTheWinnerFails(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		winner, loser := w.replicas["2.1"].Group(), w.replicas["3.1"].Group()
+		w.silence("3.1")
+		must(t, loser.Campaign())
+		must(t, winner.Campaign())
+		pass(standAfter / 2)
+		if !winner.IsLeader() || winner.Term() != loser.Term() {
+			t.Fatalf("%q leads in term %d, and the loser has term %d", winner.Leader(), winner.Term(), loser.Term())
+		}
+		_, err := loser.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("2.1"), Term: uint64(winner.Term())})
+		must(t, err)
+		w.silence("2.1")
+		pass(10 * loser.cfg.ElectionTimeout)
+		if leader := loser.Leader(); leader != "1.1" {
+			t.Fatalf("the loser follows %q, want 1.1", leader)
+		}
+		w.publish("1.1")
+	})
+}

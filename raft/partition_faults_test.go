@@ -82,6 +82,9 @@ func (w *faultTest) produce(id uint64, stop <-chan struct{}) {
 			w.mu.Lock()
 			p := w.replicas[server]
 			w.mu.Unlock()
+			if p == nil { // the test has failed, and has closed the replicas
+				return
+			}
 			pend := &Pending{Producer: id, Sequence: sequence, Count: 1, Owner: answer}
 			if err := p.Publish(pend, batch(id, sequence, recordBytes)); err != nil {
 				if errors.Is(err, ErrSequenceGap) || errors.Is(err, ErrBadSequence) || errors.Is(err, ErrProducerExpired) {
