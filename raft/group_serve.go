@@ -86,7 +86,9 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
 			return nil, err
 		}
-		run.forgetLeaderIfCandidate()
+		if err := run.forgetSilentLeader(); err != nil {
+			return nil, err
+		}
 	case *hraft.TimeoutNowRequest:
 	default:
 		return nil, fmt.Errorf("%w: %T", ErrRefused, request)

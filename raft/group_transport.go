@@ -74,13 +74,21 @@ func (t *transport) deliver(request any) (any, error) {
 // waits for the disk, candidates continue to ask for votes. handOver gives up these requests after
 // ElectionTimeout, because their senders no longer wait. Otherwise they would accumulate.
 func (t *transport) handOver(request any) (any, error) {
-	ctx := t.ctx
 	switch request.(type) {
 	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, t.group.cfg.ElectionTimeout)
-		defer cancel()
+		return t.handOverBriefly(request)
 	}
+	return t.handOverUntil(t.ctx, request)
+}
+
+// handOverBriefly returns ErrDiskStalled if raft does not take the request within ElectionTimeout.
+func (t *transport) handOverBriefly(request any) (any, error) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.group.cfg.ElectionTimeout)
+	defer cancel()
+	return t.handOverUntil(ctx, request)
+}
+
+func (t *transport) handOverUntil(ctx context.Context, request any) (any, error) {
 	answer := make(chan hraft.RPCResponse, 1)
 	select {
 	case t.consumer <- hraft.RPC{Command: request, RespChan: answer}:

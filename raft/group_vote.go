@@ -47,16 +47,20 @@ func (t *transport) deliverVote(request any) (any, error) {
 	return response, err
 }
 
-// forgetLeaderIfCandidate lets a candidate grant pre-votes.
+// forgetSilentLeader lets a candidate grant pre-votes after its leader has failed.
 //
 // After Campaign or a transfer, raft 1.7.3 stays a candidate when it hears from the winner of its term, but notes the
 // winner as its leader. It refuses pre-votes while it has a leader, and only a follower times its leader out. If the
 // winner failed then, the candidate would never vote again. A heartbeat without a sender clears the leader.
-func (r *run) forgetLeaderIfCandidate() {
+func (r *run) forgetSilentLeader() error {
 	term := r.raft.CurrentTerm() // read first, so that raft ignores the heartbeat if it has a later term by then
-	if _, leader := r.raft.LeaderWithID(); leader != "" && r.raft.State() == hraft.Candidate {
-		_, _ = r.trans.deliver(&hraft.AppendEntriesRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}, Term: term})
+	_, leader := r.raft.LeaderWithID()
+	if leader == "" || r.raft.State() != hraft.Candidate || time.Since(r.raft.LastContact()) < r.trans.group.cfg.HeartbeatTimeout {
+		return nil
 	}
+	nobody := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}
+	_, err := r.trans.handOverBriefly(&hraft.AppendEntriesRequest{RPCHeader: nobody, Term: term})
+	return err
 }
 
 // undecided reports whether this replica is in a term in which it knows no leader, and has voted for no other replica.

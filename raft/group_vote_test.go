@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -94,25 +95,61 @@ func TestLongerLogStandsNext(t *testing.T) {
 	})
 }
 
-// Two replicas campaign in one term. The loser gets one heartbeat from the winner, which then fails. The loser's log is
-// too short for it to lead, so it must vote for the third replica.
+// contest has 2.1 and 3.1 campaign in one term. 2.1 wins, and 3.1 gets only one heartbeat from it.
+func contest(t *testing.T, w *watchedTrio) (loser *Group) {
+	t.Helper()
+	winner, loser := w.replicas["2.1"].Group(), w.replicas["3.1"].Group()
+	w.silence("3.1")
+	must(t, loser.Campaign())
+	must(t, winner.Campaign())
+	pass(standAfter / 2)
+	if !winner.IsLeader() || winner.Term() != loser.Term() {
+		t.Fatalf("%q leads in term %d, and the loser has term %d", winner.Leader(), winner.Term(), loser.Term())
+	}
+	_, err := loser.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("2.1"), Term: uint64(winner.Term())})
+	must(t, err)
+	return loser
+}
+
+// askPreVote asks for a pre-vote as 1.1, with a longer log.
+func askPreVote(g *Group) bool {
+	next := uint64(g.Term()) + 1
+	resp, err := g.Deliver(&hraft.RequestPreVoteRequest{RPCHeader: header("1.1"), Term: next, LastLogTerm: next})
+	return err == nil && resp.(*hraft.RequestPreVoteResponse).Granted
+}
+
+// The loser's log is too short for it to lead, so it must vote for the third replica.
 func TestLoserOfACampaignVotesAfterTheWinnerFails(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
-		winner, loser := w.replicas["2.1"].Group(), w.replicas["3.1"].Group()
-		w.silence("3.1")
-		must(t, loser.Campaign())
-		must(t, winner.Campaign())
-		pass(standAfter / 2)
-		if !winner.IsLeader() || winner.Term() != loser.Term() {
-			t.Fatalf("%q leads in term %d, and the loser has term %d", winner.Leader(), winner.Term(), loser.Term())
+		loser := contest(t, w)
+		if askPreVote(loser) {
+			t.Fatal("the loser grants a pre-vote although it has just heard from the winner")
 		}
-		_, err := loser.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("2.1"), Term: uint64(winner.Term())})
-		must(t, err)
 		w.silence("2.1")
 		pass(10 * loser.cfg.ElectionTimeout)
 		if leader := loser.Leader(); leader != "1.1" {
 			t.Fatalf("the loser follows %q, want 1.1", leader)
 		}
 		w.publish("1.1")
+	})
+}
+
+func TestLoserOfACampaignGivesUpPreVotesIfItsDiskHangs(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		loser := contest(t, w)
+		term, end := uint64(loser.Term()), endOf(loser.cfg.Log)
+		held, release := w.replicas["3.1"].node.fs.holdSync()
+		defer release()
+		go func() {
+			_, _ = loser.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("2.1"), Term: term,
+				PrevLogEntry: uint64(end.index), PrevLogTerm: uint64(end.term), Entries: []*hraft.Log{noop(uint64(end.index)+1, term)}})
+		}()
+		<-held
+		pass(2 * loser.cfg.HeartbeatTimeout)
+		var refused atomic.Bool
+		go func() { refused.Store(!askPreVote(loser)) }()
+		if pass(loser.cfg.ElectionTimeout * 3 / 2); !refused.Load() {
+			t.Error("the pre-vote is not refused after the election timeout")
+		}
 	})
 }
