@@ -56,6 +56,25 @@ func TestFaults(t *testing.T) {
 	w.check()
 }
 
+// A leader that has not noticed its successor lacks the newest records, so it refuses a producer's next batch. Nothing is lost.
+func TestDeposedLeaderSeesASequenceGap(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		old, successor := w.replicas["1.1"], w.replicas["2.1"]
+		pending := func(sequence uint64) *Pending { return &Pending{Producer: 99, Sequence: sequence, Count: 1} }
+		first := old.publish(pending(0), batch(99, 0, 100))
+		must(t, first.Err)
+		pass(standAfter)
+		w.silence("1.1")
+		must(t, successor.Group().Campaign())
+		pass(standAfter)
+		must(t, successor.publish(pending(1), batch(99, 1, 100)).Err)
+		wantErr(t, old.Publish(pending(2), batch(99, 2, 100)), ErrSequenceGap)
+		if last := successor.publish(pending(2), batch(99, 2, 100)); last.Err != nil || last.Offset != first.Offset+2 {
+			t.Fatalf("offset %d after %d: %v", last.Offset, first.Offset, last.Err)
+		}
+	})
+}
+
 type record struct{ producer, sequence uint64 }
 
 type faultTest struct {
@@ -72,6 +91,7 @@ const recordBytes = 2000
 // produce publishes the records of one producer to the leader, one after the other. It sends a record again until it is acknowledged.
 func (w *faultTest) produce(id uint64, stop <-chan struct{}) {
 	answer := make(chan *Pending, 1)
+	var ackedIn storage.Term
 	for sequence := uint64(0); ; {
 		select {
 		case <-stop:
@@ -85,10 +105,16 @@ func (w *faultTest) produce(id uint64, stop <-chan struct{}) {
 			if p == nil { // the test has failed, and has closed the replicas
 				return
 			}
+			p.Partition.mu.Lock()
+			deposed := p.term != 0 && p.term < ackedIn
+			p.Partition.mu.Unlock()
 			pend := &Pending{Producer: id, Sequence: sequence, Count: 1, Owner: answer}
 			if err := p.Publish(pend, batch(id, sequence, recordBytes)); err != nil {
+				if deposed && errors.Is(err, ErrSequenceGap) { // see TestDeposedLeaderSeesASequenceGap
+					continue
+				}
 				if errors.Is(err, ErrSequenceGap) || errors.Is(err, ErrBadSequence) || errors.Is(err, ErrProducerExpired) {
-					w.t.Errorf("producer %d at %d: %v", id, sequence, err)
+					w.t.Errorf("producer %d at %d, on %s: %v", id, sequence, server, err)
 					return
 				}
 				continue
@@ -102,7 +128,7 @@ func (w *faultTest) produce(id uint64, stop <-chan struct{}) {
 			}
 			w.acked[pend.Offset] = record{id, sequence}
 			w.mu.Unlock()
-			sequence++
+			sequence, ackedIn = sequence+1, pend.Term
 		}
 		time.Sleep(time.Millisecond) // limits the load, and is the pause before looking for the leader again
 	}
