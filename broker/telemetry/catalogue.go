@@ -155,7 +155,7 @@ func WriteReference(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString(`# Metrics
 
-Made from the code (` + "`go generate ./broker/telemetry`" + `); a test fails when it is stale.
+Generated from the code (` + "`go generate ./broker/telemetry`" + `); a test fails when it is stale.
 
 A node serves them at ` + "`/metrics`" + ` on its own port, as Prometheus text or OpenMetrics, beside ` + "`go_*` and `process_*`" + `
 of the Go runtime and the process. Counters begin at 0 when the process starts. Units are base units: bytes and

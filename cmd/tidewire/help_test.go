@@ -199,12 +199,12 @@ func TestOutputDocument(t *testing.T) {
 	a := &app{getenv: func(string) string { return "" }}
 	root := a.root()
 	var b strings.Builder
-	b.WriteString("# Output of commands\n\n`--output text` (the default) and `wide` are for people and may change. `json` and `yaml` are for programs: one\n" +
+	b.WriteString("# Output of commands\n\n`--output text` (the default) and `wide` are for people and may change. `json` and `yaml` are for scripts: one\n" +
 		"schema, in which fields are added, but neither removed nor changed within a major version. `--json` is short for\n`-o json`; `-o help` prints a verb's schema and does nothing else.\n\n" +
-		"`sub` and `log dump`, whose output may have no end, have no YAML: their JSON is an object a line.\n\n" +
-		"Results go to standard output, everything else to standard error. A list without anything in it is `[]`.\n" +
-		"Colour and the width of the terminal matter on a terminal alone: `--color auto|always|never`, `NO_COLOR`, `TERM=dumb`.\n\n" +
-		"Commands and the log of a node print control characters other than newline and tab, bidirectional controls and invalid UTF-8 as escapes,\n" +
+		"`sub` and `log dump`, which stream their output, have no YAML: their JSON is one object per line.\n\n" +
+		"Results go to standard output, everything else to standard error. An empty list is `[]`.\n" +
+		"Colour and width apply only on a terminal: `--color auto|always|never`, `NO_COLOR`, `TERM=dumb`.\n\n" +
+		"Commands and the node log print control characters other than newline and tab, bidirectional controls and invalid UTF-8 as escapes,\n" +
 		"such as `\\x1b`; JSON and YAML keep their values. Only `sub`, `kv get`, `kv ls` and `kv watch` write the exact bytes, if their output is a pipe\n" +
 		"or a file and its format is not `wide`.\n\n" +
 		"With `-o json` an error is an object on standard error too:\n\n")

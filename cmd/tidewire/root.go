@@ -65,7 +65,7 @@ func plainUsage(c *cobra.Command) {
 }
 
 const rootLong = `Tidewire is a durable streaming broker. A node acknowledges a record after a majority of its
-replicas have fsynced it. Offsets have no gaps, and no record is lost, duplicated or reordered.
+replicas have fsynced it. With three replicas, acknowledged records survive the loss of one node.
 
 This program runs a node, and has the commands to use and examine one.`
 
