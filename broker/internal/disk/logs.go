@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"path"
 	"sync/atomic"
 	"time"
 
@@ -63,6 +64,9 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 		err = l.Remove()
 	}
 	if err != nil && !errors.Is(err, storage.ErrRemoved) { // ErrRemoved: Open has finished a removal that a crash had interrupted
+		return err
+	}
+	if err := dk.LogFiles.SyncDir(path.Dir(dir)); err != nil { // otherwise a power cut can bring the directory back
 		return err
 	}
 	return dk.Stable.Forget(group)

@@ -146,10 +146,10 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	if err != nil {
 		return nil, err
 	}
-	if stable.Voted() && !rs.disk.Data.Exists(disk.PartitionDir(group)) {
-		return nil, rs.disk.Data.Missing(disk.PartitionDir(group), fmt.Sprintf("stream %q, partition %d", st.Name, number))
+	data, err := rs.openLog(p, stable, log)
+	if errors.Is(err, storage.ErrRemoved) { // that call has finished a removal that a crash interrupted
+		data, err = rs.openLog(p, stable, log)
 	}
-	data, err := rs.disk.OpenLog(disk.PartitionDir(group), group, log.WithLazy(zap.Uint64("group", group)), func() { rs.segmentSealed(p) }, &p.Written)
 	if err != nil {
 		return nil, err
 	}
@@ -222,6 +222,22 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	}
 	rs.Metrics.Release(p.Count)
 	return nil, errors.Join(err, rs.closePartition(p))
+}
+
+// openLog opens the log of a partition, or creates it.
+//
+// Votes without a log mean that the log is lost, or that a crash interrupted the removal of the replica. The catalog
+// records a removal until the votes are gone too, but a node that starts may not have applied that entry again yet.
+func (rs *Replicas) openLog(p *Partition, votes *raft.Stable, log *zap.Logger) (*storage.Log, error) {
+	dir := disk.PartitionDir(p.Group)
+	switch {
+	case rs.disk.Data.Exists(dir):
+	case rs.Clustered && !rs.CaughtUp.Load():
+		return nil, errNotCaughtUp
+	case votes.Voted():
+		return nil, rs.disk.Data.Missing(dir, fmt.Sprintf("stream %q, partition %d", p.Stream().Name, p.Number))
+	}
+	return rs.disk.OpenLog(dir, p.Group, log.WithLazy(zap.Uint64("group", p.Group)), func() { rs.segmentSealed(p) }, &p.Written)
 }
 
 // errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it
