@@ -77,6 +77,8 @@ type Catalog struct {
 	stopOnce        sync.Once
 	stopped         chan struct{} // closed once nothing more will be applied
 
+	adding sync.Mutex // held while the leader checks and commits a command that adds a node
+
 	mu    sync.Mutex // held while a producer id is taken from lease; Minted reads lease without it
 	lease struct{ next, end atomic.Uint64 }
 }

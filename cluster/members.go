@@ -52,7 +52,9 @@ func (c *Catalog) reconcileMembers(ctx context.Context) {
 }
 
 // Voters returns how many nodes vote in the catalog's Raft group once all have caught up: an odd number, at most 5.
-func (s *State) Voters() int { return min((len(s.Nodes)-1)/2*2+1, 5) }
+func (s *State) Voters() int { return votersAmong(len(s.Nodes)) }
+
+func votersAmong(nodes int) int { return min((nodes-1)/2*2+1, 5) }
 
 // servers returns which nodes should vote in the catalog's Raft group, and which should only follow. There are 1, 3 or 5 voters,
 // because an even number survives no more failures than the odd number below it.
@@ -60,6 +62,9 @@ func (s *State) Voters() int { return min((len(s.Nodes)-1)/2*2+1, 5) }
 // A voter stays a voter, also as its next incarnation. Nodes that answered recently come next, then the others, each by lowest id. A voter
 // that is being removed, or that the autopilot has marked as lost, gives up its vote as soon as there is another node that answers. A voter also
 // gives it up to a node that answers in a zone with fewer votes.
+//
+// A node that has not announced itself counts only if it replaces a voter. Its join may have been abandoned, and the
+// group removes no voter while it waits for a new one.
 func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raft.ServerID) {
 	if len(s.Nodes) == 0 { // the first node has not announced itself yet: change nothing
 		for _, m := range now {
@@ -73,9 +78,11 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 			rank[id] = 1
 		}
 	}
+	votes := make(map[uint64]bool, len(now))
 	for _, m := range now {
 		name, _, _ := strings.Cut(string(m.Server), ".")
 		id, _ := strconv.ParseUint(name, 10, 64)
+		votes[id] = votes[id] || m.Voter
 		switch stays := s.Nodes[id].stays() && !s.Mark(id).Lost; {
 		case m.Voter && stays:
 			rank[id] = -3
@@ -86,7 +93,9 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 		}
 	}
 	nodes := slices.SortedFunc(maps.Keys(s.Nodes), func(a, b uint64) int { return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b)) })
-	chosen := s.zones().spread(nodes, s.Voters(), func(a, b uint64) bool { return rank[a] <= -2 && rank[b] <= -2 })
+	eligible := slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return !s.Nodes[id].announced() && !votes[id] })
+	count := min(votersAmong(len(eligible)), len(eligible))
+	chosen := s.zones().spread(eligible, count, func(a, b uint64) bool { return rank[a] <= -2 && rank[b] <= -2 })
 	for _, id := range nodes {
 		if slices.Contains(chosen, id) {
 			voters = append(voters, s.Nodes[id].Server())

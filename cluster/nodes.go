@@ -127,11 +127,9 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 	if len(s.Nodes) == 0 {
 		return nil, nil, &NodeError{Detail: "the cluster's first node has not announced itself yet: try again", reason: ErrUnknownNode}
 	}
-	node := Node{ID: cmd.Member.ID, Incarnation: s.LeastIncarnation + 1, Address: cmd.Member.Address, Joined: cmd.Now}
+	node := Node{Address: cmd.Member.Address, Joined: cmd.Now}
+	node.ID, node.Incarnation = s.identityFor(cmd.Member)
 	at := s.nodeAt(node.Address)
-	if node.ID == 0 && at != nil && !at.announced() && !at.Removing {
-		node.ID = at.ID // the node joined before, but stopped before it learned its id
-	}
 	switch old := s.Nodes[node.ID]; {
 	case at != nil && at.ID != node.ID && at.announced():
 		return nil, nil, &NodeError{Detail: fmt.Sprintf("address %s belongs to node %d of this cluster: choose another address. If the data of node %d are lost, replace that node: "+
@@ -140,7 +138,7 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 		return nil, nil, &NodeError{old.ID, old.Incarnation, fmt.Sprintf("it is being removed, so no new node can take its place: "+
 			"leave out --replace to join as another node, or first run `tidewire cluster remove %d --cancel`", old.ID), ErrUnsupported}
 	case old != nil:
-		node.Incarnation, node.Drained = old.Incarnation+1, old.Drained
+		node.Drained = old.Drained
 	case node.ID != 0:
 		return nil, nil, &NodeError{Detail: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node", node.ID), reason: ErrUnknownNode}
 	case len(s.Nodes) >= MaxNodes:
@@ -149,6 +147,18 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 		node.ID = s.LastNode + 1
 	}
 	return s.withNode(&node), &node, nil
+}
+
+// identityFor returns the id of the node that a joining one replaces, or 0, and the incarnation that it gets.
+func (s *State) identityFor(joiner *Node) (id, incarnation uint64) {
+	id = joiner.ID
+	if at := s.nodeAt(joiner.Address); id == 0 && at != nil && !at.announced() && !at.Removing {
+		id = at.ID // the node joined before, but stopped before it learned its id
+	}
+	if old := s.Nodes[id]; old != nil {
+		return id, old.Incarnation + 1
+	}
+	return id, s.LeastIncarnation + 1
 }
 
 // announce records a start of a node. The first node of a cluster joins by announcing itself.
@@ -205,14 +215,33 @@ func (s *State) withNode(n *Node) *State {
 // port when it starts. If replace is not 0, the new node becomes the next incarnation of that node, whose data are lost.
 //
 // Errors: *NodeError with ErrAddressTaken, ErrUnknownNode or ErrLimit; errors of package raft.
-func (c *Catalog) AddNode(ctx context.Context, address string, replace uint64) (*Node, error) {
+func (c *Catalog) AddNode(ctx context.Context, address string, replace uint64, options ...Option) (*Node, error) {
 	if address != "" {
 		if err := validAddress(address); err != nil {
 			return nil, err
 		}
 	}
-	r, err := c.propose(ctx, command{Op: opAddNode, Member: &Node{ID: replace, Address: address}})
+	r, err := c.propose(ctx, command{Op: opAddNode, Member: &Node{ID: replace, Address: address}}, options...)
 	return r.node, err
+}
+
+// AsOf makes AddNode fail with raft.ErrRefused if it would replace a node that has joined after the state seen. A
+// request can wait for a leader longer than its sender lives, and must not replace the sender's successor then.
+func AsOf(seen *State) Option {
+	return func(c *command) { _, c.Member.Incarnation = seen.identityFor(c.Member) }
+}
+
+// refuseOvertaken checks the condition of AsOf. The caller holds c.adding until the command is proposed. Only the
+// leader checks, because the result of a command must be the same in all versions.
+func (c *Catalog) refuseOvertaken(ctx context.Context, joiner *Node) error {
+	if err := c.group.Barrier(ctx); err != nil { // an earlier request may have timed out with its command in flight
+		return err
+	}
+	id, incarnation := c.State().identityFor(joiner)
+	if joiner.Incarnation != 0 && joiner.Incarnation != incarnation {
+		return fmt.Errorf("%w: another request to join as node %d came first", raft.ErrRefused, id)
+	}
+	return nil
 }
 
 // Announce records a start of this node in the catalog. n must have ID, Incarnation, Address, Boot and Run. Formats is by default what this

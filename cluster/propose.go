@@ -200,6 +200,13 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 	if err := c.State().refuseOlder(&cmd); err != nil {
 		return err
 	}
+	if cmd.Op == opAddNode && cmd.Member != nil {
+		c.adding.Lock()
+		defer c.adding.Unlock()
+		if err := c.refuseOvertaken(ctx, cmd.Member); err != nil {
+			return err
+		}
+	}
 	cmd.Now = c.cfg.Clock().UnixMilli()
 	data, err := json.Marshal(cmd)
 	if err != nil {

@@ -239,6 +239,33 @@ func TestVoters(t *testing.T) {
 	}
 }
 
+// The group does not wait for the vote of a node that has abandoned its join. A replacement inherits its vote.
+func TestVotersWithoutAbandonedJoin(t *testing.T) {
+	s := nodes(t, 4)
+	s.change(opAddNode, Node{Address: "abandoned:1"})
+	s.change(opAddNode, Node{ID: 2})
+	have := []raft.Member{{Server: "1.1", Voter: true}, {Server: "2.1", Voter: true}, {Server: "3.1", Voter: true}}
+	voters, learners := s.servers(have, time.Now())
+	if !slices.Equal(voters, []raft.ServerID{"1.1", "2.2", "3.1"}) || !slices.Equal(learners, []raft.ServerID{"4.1", "5.1"}) {
+		t.Errorf("voters %v, learners %v", voters, learners)
+	}
+}
+
+// A request to join does not replace the node of a request that has overtaken it.
+func TestOvertakenJoin(t *testing.T) {
+	_, all := newTestCluster(t, 3, nil)
+	for i, replace := range []uint64{0, 4} {
+		seen := all[1].State()
+		n, err := all[1].AddNode(t.Context(), "n4:1", replace, AsOf(seen))
+		if err != nil || n.ID != 4 || n.Incarnation != uint64(i+1) {
+			t.Fatalf("replace %d, the first request: %+v, %v", replace, n, err)
+		}
+		if n, err := all[2].AddNode(t.Context(), "n4:1", replace, AsOf(seen)); !errors.Is(err, raft.ErrRefused) {
+			t.Fatalf("replace %d, the late request: %+v, %v", replace, n, err)
+		}
+	}
+}
+
 // A node that is being removed gives up its vote as soon as another one can take it.
 func TestVotersLeave(t *testing.T) {
 	now := time.Now()

@@ -117,6 +117,9 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id base.Ident
 	return base.Identity{Format: disk.IdentityFormat, ClusterHex: a.Cluster, Node: a.Node, Incarnation: a.Incarnation}, nil
 }
 
+var errJoinerGone = &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable,
+	Message: "the connection was closed while the request waited for the catalog"}
+
 // admitJoiner adds the node at the other end of c to the cluster, and tells it its identity.
 func (ps *Peers) admitJoiner(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(joinTime))
@@ -129,7 +132,14 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 	var member *cluster.Node
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
+		ps.serving.Go(func() { // the joiner sends nothing more, so the read returns when either side closes c
+			_, _ = c.Read(make([]byte, 1))
+			cancel()
+		})
 		member, err = ps.addJoiner(ctx, who, &request)
+		if err != nil && errors.Is(ctx.Err(), context.Canceled) && ps.Ctx.Err() == nil {
+			err = errJoinerGone
+		}
 		cancel()
 	}
 	if err == nil {
@@ -151,6 +161,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 
 // addJoiner adds the node who to the catalog, if it may join.
 func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joinRequest) (_ *cluster.Node, err error) {
+	seen := ps.Catalog.State() // before anything waits for a leader
 	if err := ps.confirmValid(ctx, who); err != nil {
 		return nil, err
 	}
@@ -162,7 +173,11 @@ func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joi
 	if err != nil {
 		return nil, err
 	}
-	return ps.Catalog.AddNode(ctx, request.Address, request.Replace)
+	member, err := ps.Catalog.AddNode(ctx, request.Address, request.Replace, cluster.AsOf(seen))
+	if errors.Is(err, raft.ErrRefused) { // a joiner that still runs asks again
+		err = &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, Message: err.Error()}
+	}
+	return member, err
 }
 
 // lostAt returns the node of the cluster that had an address, and has lost its disk; 0 if no node had the address. It returns an error that says "try
