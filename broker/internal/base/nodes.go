@@ -21,6 +21,9 @@ func (i *Identity) Server() raft.ServerID {
 	return raft.ServerID(fmt.Sprintf("%d.%d", i.Node, i.Incarnation))
 }
 
+// Joined reports whether the node got its identity from a cluster. Otherwise it began the cluster.
+func (i *Identity) Joined() bool { return i.Node != 1 || i.Incarnation != 1 }
+
 // MemberOf is what the catalog knows about a server; nil if the server is not in it, or is an older incarnation of a node.
 func (env *Env) MemberOf(server raft.ServerID) *cluster.Node {
 	if env.Catalog == nil {

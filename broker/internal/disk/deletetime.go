@@ -107,7 +107,7 @@ func (d *DeleteTime) remember() {
 		return
 	}
 	now := ClockNote{seen: d.lastWall, doubted: d.doubted}
-	err := d.Note(now, changed)
+	err := d.Note(now, changed || d.noted.seen.IsZero()) // after the empty note of a new node, a start doubts nothing
 	if err == nil {
 		d.noted = now
 	} else if !d.noteFails {
@@ -128,9 +128,6 @@ const (
 // the clock is in doubt.
 func (d *Dir) ReadClock() (ClockNote, error) {
 	f, err := d.Fs.Open(clockFile)
-	if errors.Is(err, fs.ErrNotExist) && d.Minted {
-		return ClockNote{}, nil
-	}
 	if err != nil {
 		return ClockNote{doubted: true}, err
 	}

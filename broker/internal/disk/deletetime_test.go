@@ -61,6 +61,12 @@ func TestClockNotes(t *testing.T) {
 	if d, _, err = OpenDataDir(d.Dir, nil); err != nil {
 		t.Fatal(err)
 	}
+	if got, err := d.ReadClock(); got != (ClockNote{}) || err != nil {
+		t.Errorf("a node that crashed in its first start: %+v, %v", got, err)
+	}
+	if err := d.Fs.Remove(clockFile); err != nil {
+		t.Fatal(err)
+	}
 	if got, err := d.ReadClock(); !got.doubted || err == nil {
 		t.Errorf("a node that has lost its note: %+v, %v", got, err)
 	}

@@ -55,8 +55,7 @@ func New(env *base.Env) *Disk {
 const concurrentSyncs = 16
 
 // Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
-// starts is what CountStart has returned, or 0.
-func (dk *Disk) Open(starts uint64) (_ *raft.Stable, err error) {
+func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	dk.LogFiles = dk.newLogFiles()
 	if dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes); err != nil {
 		return nil, fmt.Errorf("segment pool: %w", err)
@@ -64,7 +63,7 @@ func (dk *Disk) Open(starts uint64) (_ *raft.Stable, err error) {
 	if err := dk.openSpace(); err != nil {
 		return nil, err
 	}
-	if starts > 1 { // the first start has made both files
+	if dk.Data.Exists(StartsFile) { // a start is counted only after it has made both files
 		for _, name := range []string{"stable", "catalog"} {
 			if !dk.Data.Exists(name+".db") && !dk.Data.Exists(name+".copy.db") {
 				return nil, dk.Data.Missing(name+".db", "the votes of this node")
@@ -72,6 +71,9 @@ func (dk *Disk) Open(starts uint64) (_ *raft.Stable, err error) {
 		}
 	}
 	mended := func(path string, damage error) {
+		if !dk.Data.Exists("catalog") {
+			return // the first start ended between the two copies
+		}
 		dk.Log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}

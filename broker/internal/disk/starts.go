@@ -13,7 +13,7 @@ import (
 const StartsFile = "starts" // holds the count of CountStart, a number of 20 digits
 
 // CountStart adds one to the count of the node's starts, durably, and returns the new count. An older copy of the data has a lower count,
-// so other nodes notice it.
+// so other nodes notice it. Call it after Disk.Open: the count also records that the files of votes exist.
 func (d *Dir) CountStart() (uint64, error) {
 	count := uint64(0)
 	b, err := readAll(d.Fs, StartsFile)

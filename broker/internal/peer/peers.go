@@ -97,19 +97,15 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 }
 
 // Start makes the node one that can have others, if it has a cluster secret. The data directory must be open.
-func (ps *Peers) Start() (err error) {
+func (ps *Peers) Start() {
 	if ps.Secret == "" {
-		return nil
-	}
-	if ps.Boot, err = ps.disk.Data.CountStart(); err != nil {
-		return fmt.Errorf("counting this start: %w", err)
+		return
 	}
 	name := make([]byte, 8)
 	_, _ = rand.Read(name) // never fails: crypto/rand
 	ps.run = hex.EncodeToString(name)
 	ps.Clustered = true
 	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Group, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
-	return nil
 }
 
 // Member describes this start of this node.

@@ -62,12 +62,17 @@ var ErrNoSecret = &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New(
 
 // NeedSecret returns an error if this node belongs to a cluster and has no secret. It would wait for the other nodes for ever.
 func (ps *Peers) NeedSecret() error {
-	if ps.Clustered || !ps.disk.Data.Exists(disk.StartsFile) {
+	if ps.Clustered || !ps.Identity.Joined() && !ps.disk.Data.Exists(disk.StartsFile) {
 		return nil
 	}
 	state, err := cluster.ReadCatalog(ps.disk.CatalogLog)
-	if err == nil && len(state.Nodes) > 1 {
-		err = ErrNoSecret
+	if err != nil {
+		return err
 	}
-	return err
+	me := state.Nodes[ps.Identity.Node]
+	joining := ps.Identity.Joined() && (me == nil || me.Server() != ps.Self) // the catalog has not arrived yet
+	if joining || len(state.Nodes) > 1 {
+		return ErrNoSecret
+	}
+	return nil
 }
