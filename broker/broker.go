@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // Version is the version that this source says it is.
@@ -25,7 +26,7 @@ type Node struct{ parts *node.Node }
 // Errors: those of cfg, all at once; *DataDirError; those of storage and raft for data that are damaged, foreign or of a newer format;
 // those of the listener.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
-	parts, err := node.Start(ctx, base.Config(cfg), Built)
+	parts, err := node.Start(ctx, sys.OS{}, base.Config(cfg), Built)
 	if err != nil {
 		return nil, public(err)
 	}

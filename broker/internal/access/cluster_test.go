@@ -83,7 +83,7 @@ func TestNoOldRules(t *testing.T) {
 			t.Errorf("%s at the node that has joined: %v", name, code)
 		}
 	}
-	env := base.New(t.Context(), *joined.Config(), base.Version)
+	env := base.New(t.Context(), joined.Host, *joined.Config(), base.Version)
 	env.Certs, env.Clustered, env.Catalog, env.CatalogOpen = joined.Certs, true, joined.Catalog, joined.CatalogOpen
 	starting := access.New(env)
 	starting.AccessChanged() // as open calls it

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
@@ -26,6 +27,7 @@ type Env struct {
 	Requests Tasks                  // goroutines that serve clients, and changes of the catalog
 	settings atomic.Pointer[Config] // replaced as a whole, never changed in place
 	Built    string                 // the version that the node reports
+	Host     sys.Host
 	Log      *zap.Logger
 	Metrics  *telemetry.Metrics
 	Tracer   *telemetry.Tracer // nil: nothing is traced
@@ -66,8 +68,8 @@ type Env struct {
 }
 
 // New returns the Env of a node that lives until ctx ends. cfg has its defaults.
-func New(ctx context.Context, cfg Config, built string) *Env {
-	env := &Env{Ctx: ctx, Built: built, Log: cfg.Logger, Memory: quota.New(cfg.MemoryLimit), CatalogOpen: make(chan struct{}), failureCh: make(chan struct{})}
+func New(ctx context.Context, host sys.Host, cfg Config, built string) *Env {
+	env := &Env{Ctx: ctx, Host: host, Built: built, Log: cfg.Logger, Memory: quota.New(cfg.MemoryLimit), CatalogOpen: make(chan struct{}), failureCh: make(chan struct{})}
 	env.Configure(cfg)
 	return env
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 func TestDeleteTime(t *testing.T) {
@@ -49,7 +51,7 @@ func TestDeleteTime(t *testing.T) {
 }
 
 func TestClockNotes(t *testing.T) {
-	d, _, err := OpenDataDir(t.TempDir(), nil)
+	d, _, err := OpenDataDir(sys.OS{}, t.TempDir(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +60,7 @@ func TestClockNotes(t *testing.T) {
 		t.Errorf("a new node: %+v, %v", got, err)
 	}
 	d.Close()
-	if d, _, err = OpenDataDir(d.Dir, nil); err != nil {
+	if d, _, err = OpenDataDir(sys.OS{}, d.Dir, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := d.ReadClock(); got != (ClockNote{}) || err != nil {

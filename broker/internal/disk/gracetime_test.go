@@ -7,11 +7,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 func TestGraceTime(t *testing.T) {
-	data, _, err := OpenDataDir(t.TempDir(), nil)
+	data, _, err := OpenDataDir(sys.OS{}, t.TempDir(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

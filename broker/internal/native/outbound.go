@@ -99,6 +99,10 @@ func (s *session) shut() {
 	}
 	s.state = stateShut
 	s.heard = time.Now()
+	if c, ok := s.conn.(interface{ CloseWrite() error }); ok { // a simulated socket has no descriptor
+		_ = c.CloseWrite()
+		return
+	}
 	sys.ShutdownWrite(s.conn.Fd())
 }
 

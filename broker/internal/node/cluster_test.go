@@ -88,7 +88,7 @@ func TestClusterRefuses(t *testing.T) {
 		InCluster(first)(&cfg)
 		tc.change(&cfg)
 		ctx, cancel := context.WithTimeout(t.Context(), Patience)
-		n, err := node.Start(ctx, cfg, base.Version)
+		n, err := TryStart(ctx, cfg)
 		cancel()
 		if n != nil {
 			StopNode(t, n)

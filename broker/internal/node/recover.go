@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -54,7 +55,7 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 	if _, err := os.Stat(filepath.Join(dir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
 		return &base.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the node that is left"}
 	}
-	d, id, err := disk.OpenDataDir(dir, nil)
+	d, id, err := disk.OpenDataDir(sys.OS{}, dir, nil)
 	if err != nil {
 		return err
 	}

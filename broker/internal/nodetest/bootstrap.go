@@ -58,7 +58,7 @@ func (a *Alike) Start(i int) *Starting {
 	s := &Starting{t: a.t, logs: logs, stop: stop, ended: make(chan struct{})}
 	go func() {
 		defer close(s.ended)
-		s.Node, s.err = node.Start(ctx, cfg, base.Version)
+		s.Node, s.err = TryStart(ctx, cfg)
 	}()
 	a.t.Cleanup(func() {
 		stop()

@@ -3,6 +3,7 @@ package nodetest
 import (
 	"errors"
 	"flag"
+	"os"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -99,6 +101,12 @@ func Announce(t *testing.T, nodes []*node.Node, formats int) {
 
 var logLevel = zapcore.WarnLevel
 
+// The simulator replaces these.
+var (
+	host     sys.Host = sys.OS{}
+	runTests          = func(tests func() int) { os.Exit(tests()) }
+)
+
 // Main runs the tests of a package that starts nodes. It fails if a goroutine outlives them.
 func Main(m *testing.M) {
 	verbose := flag.Bool("node.debug", false, "log all a node says")
@@ -107,9 +115,16 @@ func Main(m *testing.M) {
 	if *verbose {
 		logLevel = zapcore.DebugLevel
 	}
-	goleak.VerifyTestMain(m, // gnet's worker pool lives as long as the process
+	runTests(func() int { return runWithoutLeaks(m) })
+}
+
+func runWithoutLeaks(m *testing.M) (code int) {
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(c int) { code = c }),
+		goleak.IgnoreCurrent(), // the simulator's
+		// gnet's worker pool lives as long as the process.
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
 		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"), // it ends by itself, see cluster.Gossip.Close
 		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))             // so does OpenCensus's
+	return code
 }

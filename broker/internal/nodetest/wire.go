@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -44,12 +45,18 @@ func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Nod
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	n, err := node.Start(ctx, cfg, base.Version)
+	n, err := TryStart(ctx, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { StopNode(t, n) })
 	return n
+}
+
+// TryStart starts a node that may refuse to start. The caller stops it.
+func TryStart(ctx context.Context, cfg base.Config) (*node.Node, error) {
+	cfg.OwnsProcess = cfg.OwnsProcess && host == sys.Host(sys.OS{}) // the simulator controls the garbage collector
+	return node.Start(ctx, host, cfg, base.Version)
 }
 
 func StopNode(t testing.TB, n *node.Node) {
@@ -342,7 +349,7 @@ func (p *WireClient) Subscribe(q wire.Subscribe) uint32 {
 // Refused starts a node that must not start, and returns the error.
 func Refused(t *testing.T, cfg base.Config) error {
 	t.Helper()
-	n, err := node.Start(context.Background(), cfg, base.Version)
+	n, err := TryStart(context.Background(), cfg)
 	if err == nil {
 		StopNode(t, n)
 		t.Fatal("it started")

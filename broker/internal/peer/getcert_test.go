@@ -109,7 +109,7 @@ func TestJoinWithBadToken(t *testing.T) {
 		"a file that is absent": {unreadable, unreadable},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), Patience)
-		n, err := node.Start(ctx, base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Token: tc.token}, base.Version)
+		n, err := TryStart(ctx, base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Token: tc.token})
 		cancel()
 		if n != nil {
 			StopNode(t, n)
@@ -151,7 +151,7 @@ func TestTokenReplacesExpiredCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err = node.Start(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: second.Disk.Data.Dir, Join: first.Addr().String()}, base.Version)
+	_, err = TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: second.Disk.Data.Dir, Join: first.Addr().String()})
 	if base.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), "expired on") {
 		t.Errorf("without a token: %v", err)
 	}

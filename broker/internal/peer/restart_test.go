@@ -46,7 +46,7 @@ func refusesOldCopy(t *testing.T, later func(t *testing.T, n, first *node.Node))
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	for attempt := range 3 { // a process manager may try again
-		n, err := node.Start(ctx, cfg, base.Version)
+		n, err := TryStart(ctx, cfg)
 		if n != nil {
 			StopNode(t, n)
 		}

@@ -44,7 +44,7 @@ func TestRemovalRevokesCertificate(t *testing.T) {
 	StopNode(t, second)
 	kept := second.Certs.Path()
 	for range 2 {
-		n, err := node.Start(Short(t), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Certs: kept}, base.Version)
+		n, err := TryStart(Short(t), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Certs: kept})
 		if n != nil {
 			StopNode(t, n)
 		}

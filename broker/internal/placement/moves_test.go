@@ -336,7 +336,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 	l.finish("s")
 	again := base.Config{Address: "127.0.0.1:0", DataDir: gone.Disk.Data.Dir}
 	InCluster(nodes[0])(&again)
-	n, err := node.Start(t.Context(), again, base.Version)
+	n, err := TryStart(t.Context(), again)
 	if n != nil {
 		StopNode(t, n)
 	}

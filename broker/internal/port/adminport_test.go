@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -84,7 +83,7 @@ func TestAdminAddress(t *testing.T) {
 }
 
 func TestAdminAddressIsChecked(t *testing.T) {
-	if _, err := node.Start(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: "0.0.0.0:0"}, base.Version); err == nil || !strings.Contains(err.Error(), "insecure") {
+	if _, err := TryStart(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: "0.0.0.0:0"}); err == nil || !strings.Contains(err.Error(), "insecure") {
 		t.Errorf("an admin address that others can reach: %v", err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -92,7 +91,7 @@ func TestAdminAddressIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if _, err := node.Start(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: l.Addr().String()}, base.Version); err == nil || !strings.Contains(err.Error(), "in use") {
+	if _, err := TryStart(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: l.Addr().String()}); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("an admin address in use: %v", err)
 	}
 }

@@ -3,6 +3,8 @@ package port
 import (
 	"net"
 	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 func (pt *Port) Accepting() *acceptor { return pt.accepting }
@@ -11,8 +13,8 @@ const AcceptBurst = acceptBurst
 const AcceptCost = acceptCost
 const AcceptShare = acceptShare
 
-func (a *acceptor) Refused() *[16]*net.TCPConn { return &a.refused }
-func (a *acceptor) Throttle()                  { a.throttle() }
+func (a *acceptor) Refused() *[16]sys.Conn { return &a.refused }
+func (a *acceptor) Throttle()              { a.throttle() }
 
 func (a *AdminPort) Done() *sync.WaitGroup { return &a.done }
 func (a *AdminPort) Take(c net.Conn)       { a.take(c) }

@@ -92,7 +92,7 @@ func TestTLSNodeCertificates(t *testing.T) {
 			c.URIs, c.DNSNames = nil, []string{"n1.example.org", "localhost"}
 		}), "URI:tidewire://node/NAME"},
 	} {
-		n, err := node.Start(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: tc.certs}, base.Version)
+		n, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: tc.certs})
 		if n != nil {
 			StopNode(t, n)
 		}
@@ -260,13 +260,13 @@ func TestForgottenCertificates(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
 	StopNode(t, n)
-	_, err := node.Start(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir}, base.Version)
+	_, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir})
 	if base.ErrorID(err) != explain.CertsForgotten || !strings.Contains(err.Error(), n.Certs.Path()) || !strings.Contains(err.Error(), "--certs") {
 		t.Errorf("without certificates: %v", err)
 	}
 	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *base.Config) { c.Certs = ca.Node("n1") }))
 	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *base.Config) { c.Insecure = true }))
-	if _, err := node.Start(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir}, base.Version); base.ErrorID(err) != explain.CertsForgotten {
+	if _, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir}); base.ErrorID(err) != explain.CertsForgotten {
 		t.Errorf("after a start with Insecure: %v", err)
 	}
 }
