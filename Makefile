@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -54,6 +54,13 @@ faults: build ## run the tests that cut networks and the power of disks, and the
 	nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT; \
 	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '^($(SYSTEM_TESTS))$$' ./test ./proto/wire
 
+sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=n] [SEED=s] [RUN=regexp] [PKG=regexp] [REPLAY=1] [ARGS=flags]
+	@$(GO) run ./broker/internal/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
+		$(if $(PKG),-pkg '$(value PKG)') $(if $(REPLAY),-replay='$(REPLAY)') -- $(ARGS)
+
+sim-planted: ## check that the simulator finds three planted faults
+	@$(GO) run ./broker/internal/sim/run -planted
+
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # With TAGS=faults, it also runs the tests of these packages that need root. The table of the doors runs alone: its ten nodes share one
@@ -69,9 +76,9 @@ race-nodes:
 
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
-	$(GO) vet -tags $(SYSTEM_TAGS),nightly ./...
+	$(GO) vet -tags $(SYSTEM_TAGS),nightly,sim ./...
 	$(GO) build -o build/staticcheck honnef.co/go/tools/cmd/staticcheck
-	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(SYSTEM_TAGS),nightly ./...
+	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(SYSTEM_TAGS),nightly,sim ./...
 	cd bench/peers && $(GO) vet ./... && GOGC=400 GOMEMLIMIT=3GiB ../../build/staticcheck ./...
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)

@@ -18,7 +18,7 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{"quota", "coordinator", "sys", "filecache", "sniff", "httprules", "roster", "usage", "index", "held", "scope", "external", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
-	"port", "native", "gateway", "httpapi", "kafka", "manage", "node", "nodetest", "doors"}
+	"port", "native", "gateway", "httpapi", "kafka", "manage", "node", "sim", "sim/run", "nodetest", "doors"}
 
 func TestOrderOfBroker(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {

@@ -1,0 +1,30 @@
+//go:build sim
+
+package sim
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestFailoverAfterPowerCut(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	must(c.Publish(w.ctx, client.Message{Subject: "a"}))
+	time.Sleep(rand.N(10 * time.Second)) // the partition may become idle
+
+	w.leader("a").cutPower()
+	began := time.Now()
+	ack, err := c.Publish(w.ctx, client.Message{Subject: "a"})
+	if took := time.Since(began); err != nil || ack.Offset != 1 || took > 5*time.Second {
+		t.Errorf("got %+v, %v after %v; want offset 1 within 5s", ack, err, took)
+	}
+	w.heal()
+	w.await("recovery", time.Minute, w.settled)
+	w.await("recovery", time.Minute, w.healthy)
+}

@@ -1,0 +1,187 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"net/netip"
+	"os"
+	"runtime/pprof"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// These flags only print. They do not change the course of a run.
+var (
+	printStory  = flag.Bool("story", false, "print each fault")
+	printLogs   = flag.String("log", "", "print the node logs from this level")
+	printStacks = flag.Bool("stacks", false, "print all goroutines at the first failure")
+	printWrites = flag.Bool("writes", false, "print each write to a connection")
+)
+
+func TestMain(m *testing.M) { Main(m.Run) }
+
+// world is a network with machines and clients.
+type world struct {
+	t        *testing.T
+	ctx      context.Context // ends with the test
+	began    time.Time
+	net      *Network
+	machines []*machine
+	clients  []*Host // the first one is the operator's
+	failures map[string]int
+
+	// A test may change these before it adds machines. heal returns to the first two.
+	link      Link
+	syncTime  time.Duration
+	configure func(*machine, *base.Config) // changes the settings of each start; may be nil
+}
+
+// newWorld returns a world without machines.
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, ctx: t.Context(), began: time.Now(), net: NewNetwork(), failures: map[string]int{},
+		link: LAN, syncTime: time.Millisecond}
+	w.net.Print = *printWrites
+	w.newHost()
+	t.Cleanup(func() {
+		for _, m := range w.machines {
+			m.kill()
+			delete(mounts, m.disk.Dir())
+		}
+	})
+	return w
+}
+
+// newCluster returns a world with a cluster that is ready.
+func newCluster(t *testing.T, nodes int) *world {
+	w := newWorld(t)
+	w.boot(nodes)
+	return w
+}
+
+// boot adds machines, starts them one after the other, and waits until the cluster is ready.
+func (w *world) boot(count int) {
+	w.t.Helper()
+	w.net.SetLink(w.link)
+	for range count {
+		m := w.addMachine()
+		m.start()
+		w.await("start", patience, m.started)
+	}
+	w.await("start", patience, w.settled)
+}
+
+// heal ends all faults, and starts the nodes that are down.
+func (w *world) heal() {
+	w.say("heal")
+	w.net.Heal()
+	w.net.SetLink(w.link)
+	for _, m := range w.machines {
+		m.repair()
+		m.start()
+	}
+}
+
+// say tells the story of a run.
+func (w *world) say(format string, args ...any) {
+	if *printStory {
+		unnoticed(func() { fmt.Printf("%10.4f %s\n", time.Since(w.began).Seconds(), fmt.Sprintf(format, args...)) })
+	}
+}
+
+// fail reports the first three failures of a kind. Any goroutine may call it, also after the test.
+func (w *world) fail(kind, format string, args ...any) {
+	if w.ctx.Err() != nil {
+		return
+	}
+	w.t.Helper()
+	if *printStacks && len(w.failures) == 0 {
+		_ = pprof.Lookup("goroutine").WriteTo(os.Stdout, 1)
+	}
+	if w.failures[kind]++; w.failures[kind] <= 3 {
+		w.t.Errorf("at %.4f [%s] %s", time.Since(w.began).Seconds(), kind, fmt.Sprintf(format, args...))
+	}
+}
+
+// patience is how long anything may take after the last fault.
+const patience = 3 * time.Minute
+
+// await waits until check returns nil. After the limit, it ends the test with the last error.
+func (w *world) await(kind string, limit time.Duration, check func() error) {
+	w.t.Helper()
+	if err := within(limit, check); err != nil {
+		w.fail(kind, "after %v: %v", limit, err)
+		w.t.FailNow()
+	}
+}
+
+// within calls check until it returns nil or the limit has passed, and returns its last result.
+func within(limit time.Duration, check func() error) error {
+	for began := time.Now(); ; time.Sleep(10*time.Millisecond + time.Since(began)/10) {
+		if err := check(); err == nil || time.Since(began) >= limit {
+			return err
+		}
+	}
+}
+
+// addresses lists a port of all machines, without one unless that is nil.
+func (w *world) addresses(port string, except *machine) string {
+	var all []string
+	for _, m := range w.machines {
+		if m != except {
+			all = append(all, m.ip.String()+port)
+		}
+	}
+	return strings.Join(all, ",")
+}
+
+// newHost adds a host for a client.
+func (w *world) newHost() *Host {
+	h := w.net.Boot(netip.AddrFrom4([4]byte{127, 0, 1, byte(len(w.clients) + 1)}), nil)
+	w.clients = append(w.clients, h)
+	return h
+}
+
+// connect returns a Go client that knows all nodes, on its own host.
+func (w *world) connect(options ...client.Option) *client.Client {
+	options = append(options, client.WithDialer(w.newHost().DialContext))
+	c := must(client.Connect(w.ctx, w.addresses(clientPort, nil), options...))
+	w.t.Cleanup(func() { go c.Close() })
+	return c
+}
+
+// admin calls the admin API of a node.
+func (w *world) admin(m *machine, call func(context.Context, *grpc.ClientConn) error) error {
+	conn := must(grpc.NewClient("passthrough:///"+m.address(), grpc.WithContextDialer(w.clients[0].DialContext),
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
+	defer cancel()
+	return call(ctx, conn)
+}
+
+// create creates a stream, and waits until its partitions have leaders. It has up to three replicas by default.
+func (w *world) create(s *adminv1.Stream) {
+	w.t.Helper()
+	if s.Replicas == 0 {
+		s.Replicas = uint32(min(3, len(w.machines)))
+	}
+	err := w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewStreamServiceClient(c).CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: s})
+		return err
+	})
+	if err != nil {
+		w.t.Fatalf("create %s: %v", s.Name, err)
+	}
+	w.await("create", patience, w.settled)
+}
