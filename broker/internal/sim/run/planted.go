@@ -23,7 +23,30 @@ var planted = []struct {
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
 var plantedEdits = []edit{
 	{file: "storage/planted.go", new: "package storage\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
+	// Only appends lack the sync, so the nodes still start after a power cut.
+	atStart("storage/limits.go", "(s *SyncLimit) sync(f File) error", `if Planted == "no-fsync" { return nil }`),
+	// The leader acks the batches of an entry when it gives the entry to Raft.
+	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
+		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
+	{file: "raft/planted.go", new: ackEarly},
+	// Only partitions answer without the leader, so the nodes still start with the current catalog.
+	atStart("raft/group_confirm.go", "(g *Group) Confirm(ctx context.Context) error",
+		`if _, ok := g.cfg.Machine.(partitionMachine); ok && storage.Planted == "read-without-confirm" { return nil }`),
 }
+
+const ackEarly = `package raft
+
+func (p *Partition) ackEarlyLocked(o *outgoing) {
+	offset := o.end - storageOffset(o.records)
+	for i, pend := range o.pendings {
+		pend.Offset, pend.Term, pend.Quorum, pend.Voters = offset, o.term, 2, 3
+		offset += storageOffset(uint64(pend.Count))
+		o.pendings[i] = &Pending{Count: pend.Count, sum: pend.sum}
+		p.answers = append(p.answers, pend)
+	}
+	p.answerLocked()
+}
+`
 
 // findPlanted proves the checks: it fails unless a seed finds each planted fault.
 func findPlanted(ctx context.Context) error {

@@ -1,0 +1,169 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+)
+
+// These flags replace choices of the seed.
+var (
+	flagMode   = flag.String("mode", "", "safety (faults overlap) or progress (one fault lasts); default: the seed chooses")
+	flagNodes  = flag.Int("nodes", 0, "number of nodes, from 3 to 9; default: the seed chooses 3 to 5")
+	flagWork   = flag.String("work", "", "workloads, separated by commas; default: the seed chooses")
+	flagFaults = flag.String("faults", "", "faults, separated by commas; default: the seed chooses")
+	flagFor    = flag.Duration("for", 30*time.Second, "virtual time with faults")
+)
+
+// trial is the run of one seed.
+type trial struct {
+	*world
+	load    context.Context // writers end with it, and readers with the test
+	writers map[string]int  // how many still run, by name
+	checks  []func()        // run after the recovery
+	counts  map[string]int  // shows that the run has done something
+	victim  *machine        // the only machine that loses synced data
+	oldCopy *Image          // of the victim's disk
+}
+
+// TestSeed runs the cluster, the workloads and the faults that the seed chooses.
+func TestSeed(t *testing.T) {
+	r := &trial{world: newWorld(t), writers: map[string]int{}, counts: map[string]int{}}
+	defer func() { t.Logf("trace %016x after %.0f s: %v", r.net.Trace, time.Since(r.began).Seconds(), r.counts) }()
+	load, endLoad := context.WithCancel(r.ctx)
+	defer endLoad()
+	r.load = load
+	r.bootRandomCluster()
+	switch mode := *flagMode; {
+	case mode == "progress", mode == "" && rand.N(5) == 0:
+		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
+	case mode == "safety", mode == "":
+		for _, name := range choose(t, "work", *flagWork, workloads, someWorkloads()) {
+			workloads[name](r)
+		}
+		r.injectFaults(choose(t, "faults", *flagFaults, faults, someFaults()))
+	default:
+		t.Fatalf("-mode %q: want safety or progress", mode)
+	}
+	endLoad()
+	r.checkRecovery()
+}
+
+func (r *trial) bootRandomCluster() {
+	nodes := pick(3, 3, 4, 5)
+	if *flagNodes != 0 {
+		nodes = *flagNodes
+	}
+	if nodes < 3 || nodes > 9 {
+		r.t.Fatalf("-nodes %d: want 3 to 9", nodes)
+	}
+	segmentBytes, objects := int64(8<<10)<<rand.N(4), r.t.TempDir()
+	r.configure = func(_ *machine, c *base.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
+	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
+	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
+	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes", nodes, r.link.Delay, r.syncTime, segmentBytes)
+	r.boot(nodes)
+	for _, m := range r.machines {
+		m.skew, m.drift = plusMinus(100*time.Millisecond), plusMinus(200*time.Microsecond)
+	}
+	r.victim = pick(r.machines...)
+}
+
+// injectFaults applies one to three faults, heals them, and starts again.
+func (r *trial) injectFaults(names []string) {
+	pace := pick[time.Duration](1, 1, 6)
+	wait := func() {
+		time.Sleep(rand.N(pick(20*time.Millisecond, 500*time.Millisecond, 3*time.Second, 10*time.Second) / pace))
+	}
+	wait()
+	for end := time.Now().Add(*flagFor); time.Now().Before(end) && !r.t.Failed(); wait() {
+		for range 1 + rand.N(3) {
+			r.inject(pick(names...), pick(r.machines...))
+			wait()
+		}
+		r.heal()
+	}
+}
+
+func (r *trial) inject(name string, m *machine) {
+	r.say("%s %d", name, m.id)
+	r.counts["faults"]++
+	faults[name](r, m)
+}
+
+// checkRecovery checks that all calls return, that the cluster becomes healthy, and that the promises have held.
+func (r *trial) checkRecovery() {
+	r.await("hang", patience, func() error {
+		for name, running := range r.writers {
+			if running > 0 {
+				return fmt.Errorf("a call of %s has not returned", name)
+			}
+		}
+		return nil
+	})
+	r.await("unsettled", patience, r.settled)
+	for _, check := range r.checks {
+		check()
+	}
+	r.await("finding", patience, r.healthy)
+}
+
+// goWriter starts a goroutine that must end after the load has ended.
+func (r *trial) goWriter(name string, f func()) {
+	r.writers[name]++
+	go func() {
+		f()
+		r.writers[name]--
+	}()
+}
+
+// finally adds a check that runs after the recovery.
+func (r *trial) finally(check func()) { r.checks = append(r.checks, check) }
+
+// pause waits for a random time, and reports whether the load continues. Some pauses let a partition become idle.
+func (r *trial) pause(most time.Duration) bool {
+	if rand.N(100) == 0 {
+		most = 12 * time.Second
+	}
+	select {
+	case <-time.After(rand.N(most)):
+	case <-r.load.Done():
+	}
+	return r.load.Err() == nil
+}
+
+// choose returns the names that a flag lists, or else those that the seed has chosen.
+func choose[T any](t *testing.T, flag, list string, all map[string]T, chosen []string) []string {
+	if list != "" {
+		chosen = strings.Split(list, ",")
+	}
+	for _, name := range chosen {
+		if _, ok := all[name]; !ok {
+			t.Fatalf("-%s: %q is none of %v", flag, name, namesOf(all))
+		}
+	}
+	t.Logf("-%s %s", flag, strings.Join(chosen, ","))
+	return chosen
+}
+
+func namesOf[T any](all map[string]T) []string { return slices.Sorted(maps.Keys(all)) }
+
+func pick[T any](from ...T) T { return from[rand.N(len(from))] }
+
+// sample returns n of the names, and changes their order.
+func sample(names []string, n int) []string {
+	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	return names[:n]
+}
+
+func plusMinus(d time.Duration) time.Duration { return rand.N(2*d) - d }

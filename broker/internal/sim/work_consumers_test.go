@@ -1,0 +1,74 @@
+//go:build sim
+
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// groupWork checks that a consumer group skips no record, not even for a while.
+func (r *trial) groupWork() {
+	r.create(&adminv1.Stream{Name: "group", Partitions: 2})
+	acked, seen := r.produce("group"), ledger{}
+	var reached [2]uint64
+	process := func(rec client.Record) error {
+		if rec.Offset > reached[rec.Partition] {
+			r.fail("order", "group/%d: offset %d before %d", rec.Partition, rec.Offset, reached[rec.Partition])
+		}
+		reached[rec.Partition] = max(reached[rec.Partition], rec.Offset+1)
+		seen.add(rec)
+		return nil
+	}
+	for range 2 {
+		member := must(r.connect().Consumer(r.ctx, "readers", "group"))
+		go func() { r.ok(member.Each(r.ctx, process), "consumer group") }()
+	}
+	r.finally(func() { r.awaitDelivered("group", acked, seen) })
+}
+
+// queueWork forwards each job or dead-letters it. Either way, each job must have exactly one result.
+func (r *trial) queueWork() {
+	r.create(&adminv1.Stream{Name: "jobs", Partitions: 1})
+	r.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(time.Hour)})
+	acked, seen := r.produce("jobs"), ledger{}
+	for range 2 {
+		q := must(r.connect().Queue(r.ctx, "workers", "jobs",
+			client.AckWait(5*time.Second), client.MaxDeliveries(1000), client.DeadLetter("results.dead")))
+		go func() {
+			for d, err := range q.All(r.ctx) {
+				if !r.ok(err, "queue") {
+					return
+				}
+				switch seen.add(d.Record); {
+				case rand.N(20) == 0:
+					d.Nak(100 * time.Millisecond)
+				case d.Offset%17 == 0:
+					d.Reject("no")
+				default:
+					r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")
+				}
+			}
+		}()
+	}
+	r.finally(func() {
+		r.awaitDelivered("jobs", acked, seen)
+		c := r.connect()
+		time.Sleep(10 * time.Second) // a second result could still come
+		r.await("skipped", patience, func() error {
+			results := r.read(c, "results", 1)
+			for id, at := range acked {
+				if !results.has(id) {
+					return fmt.Errorf("the job at %v has no result", at)
+				}
+			}
+			return nil
+		})
+	})
+}

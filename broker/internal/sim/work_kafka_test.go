@@ -1,0 +1,58 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func (w *world) connectKafka(options ...kgo.Opt) *kgo.Client {
+	h := w.newHost()
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		return h.Dial(ctx, address, 10*time.Second)
+	}
+	brokers := strings.Split(w.addresses(clientPort, nil), ",")
+	return must(kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.Dialer(dial))...))
+}
+
+func (l ledger) addKafka(r *kgo.Record) {
+	l[idOf(r.Value)] = place{uint32(r.Partition), uint64(r.Offset)}
+}
+
+// kafkaWork runs franz-go. An idempotent producer stores each record once, and a consumer group skips none.
+func (r *trial) kafkaWork() {
+	r.create(&adminv1.Stream{Name: "topic", Partitions: 2})
+	producer, member := r.connectKafka(), r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
+	acked, seen := ledger{}, ledger{}
+	r.goWriter("the Kafka producer", func() {
+		for i := 0; r.pause(200 * time.Millisecond); i++ {
+			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%keys), Value: valueOf(fmt.Sprint(i))}
+			producer.Produce(r.ctx, record, func(record *kgo.Record, err error) {
+				if r.ok(err, "Kafka produce") {
+					acked.addKafka(record)
+					r.counts["kafka"]++
+				}
+			})
+		}
+		r.ok(producer.Flush(r.ctx), "Kafka flush")
+	})
+	go func() {
+		for ; r.ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			got := member.PollFetches(r.ctx)
+			got.EachError(func(_ string, _ int32, err error) { r.say("  kafka: %v", err) })
+			got.EachRecord(seen.addKafka)
+		}
+	}()
+	r.finally(func() {
+		r.checkStored("topic", 2, acked)
+		r.awaitDelivered("topic", acked, seen)
+	})
+}

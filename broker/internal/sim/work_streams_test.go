@@ -1,0 +1,112 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// logWork checks that a subscription gets each record once, in order.
+func (r *trial) logWork() {
+	r.create(&adminv1.Stream{Name: "log", Partitions: 2})
+	acked, seen := r.produce("log"), ledger{}
+	s := must(r.connect().Subscribe(r.ctx, "log", client.FromFirst()))
+	go func() {
+		var next [2]uint64
+		r.ok(s.Each(r.ctx, func(rec client.Record) error {
+			if rec.Offset != next[rec.Partition] {
+				r.fail("order", "log/%d: offset %d, want %d", rec.Partition, rec.Offset, next[rec.Partition])
+			}
+			next[rec.Partition] = rec.Offset + 1
+			seen.add(rec)
+			return nil
+		}), "subscription")
+	}()
+	r.finally(func() {
+		r.checkStored("log", 2, acked)
+		r.awaitDelivered("log", acked, seen)
+	})
+}
+
+// retentionWork lets retention pass the replicas that are down. The newest records must stay.
+func (r *trial) retentionWork() {
+	const keep = 30
+	r.create(&adminv1.Stream{Name: "ring", Partitions: 1, Retention: &adminv1.Retention{MaxRecords: keep}})
+	acked := r.produce("ring")
+	r.finally(func() {
+		end := uint64(len(acked))
+		maps.DeleteFunc(acked, func(_ string, at place) bool { return at.offset+keep < end })
+		r.checkStored("ring", 1, acked)
+	})
+}
+
+// tierWork moves records to object storage. All must stay readable.
+func (r *trial) tierWork() {
+	r.create(&adminv1.Stream{Name: "tier", Partitions: 1, Tiering: &adminv1.Tiering{After: durationpb.New(2 * time.Second)}})
+	acked := r.produce("tier")
+	r.finally(func() { r.checkStored("tier", 1, acked) })
+}
+
+// eraseWork erases key 0 again and again. All other keys must stay, and each erasure must end.
+func (r *trial) eraseWork() {
+	r.create(&adminv1.Stream{Name: "people", Partitions: 1})
+	acked, erasedBelow := r.produce("people"), uint64(0)
+	erase := func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+			Name: "people", Key: []byte("0"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
+		return err
+	}
+	ended := func(ctx context.Context, c *grpc.ClientConn) error {
+		left, err := adminv1.NewStreamServiceClient(c).ListErasures(ctx, &adminv1.ListErasuresRequest{Name: "people"})
+		if len(left.GetErasures()) > 0 {
+			return fmt.Errorf("not ended: %v", left)
+		}
+		return err
+	}
+	r.goWriter("the erasures", func() {
+		for r.pause(10 * time.Second) {
+			if end := uint64(len(acked)); r.admin(pick(r.machines...), erase) == nil {
+				erasedBelow = end
+				r.counts["erasures"]++
+			}
+		}
+	})
+	r.finally(func() {
+		maps.DeleteFunc(acked, func(_ string, at place) bool { return at.offset%keys == 0 })
+		for _, at := range r.checkStored("people", 1, acked) {
+			if at.offset%keys == 0 && at.offset < erasedBelow {
+				r.fail("leaked", "offset %d is readable after an erasure below %d", at.offset, erasedBelow)
+			}
+		}
+		r.await("erasure", patience, func() error { return r.admin(r.machines[0], ended) })
+	})
+}
+
+// streamsWork creates streams, uses them at once from another client, and deletes them.
+func (r *trial) streamsWork() {
+	c, other := r.connect(), r.connect()
+	r.goWriter("the new streams", func() {
+		for i := 0; r.pause(3 * time.Second); i++ {
+			name := fmt.Sprint("short", i)
+			_, err := c.CreateStream(r.ctx, client.StreamConfig{Name: name, Replicas: 3})
+			if r.say("  create %s: %v", name, err); err != nil {
+				continue
+			}
+			r.counts["streams"]++
+			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: valueOf(name)})
+			if r.pause(time.Second); r.ok(err, "publish to "+name) && !r.read(c, name, 1).has(name) {
+				r.fail("lost", "the record of %s", name)
+			}
+			r.say("  delete %s: %v", name, c.DeleteStream(r.ctx, name, true))
+		}
+	})
+}

@@ -1,0 +1,156 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// workloads start clients that check promises of docs/contract.md.
+var workloads = map[string]func(*trial){
+	"log":       (*trial).logWork,
+	"retention": (*trial).retentionWork,
+	"tier":      (*trial).tierWork,
+	"erase":     (*trial).eraseWork,
+	"streams":   (*trial).streamsWork,
+	"group":     (*trial).groupWork,
+	"queue":     (*trial).queueWork,
+	"kv":        (*trial).kvWork,
+	"nats":      (*trial).natsWork,
+	"kafka":     (*trial).kafkaWork,
+}
+
+// someWorkloads chooses the workloads of a seed.
+func someWorkloads() []string { return sample(namesOf(workloads), 1+rand.N(3)) }
+
+// place is where a record is.
+type place struct {
+	partition uint32
+	offset    uint64
+}
+
+// ledger has the places of records, by their ids.
+type ledger map[string]place
+
+// valueOf returns a record value of a random size that starts with the id.
+func valueOf(id string) []byte { return []byte(id + " " + strings.Repeat("x", rand.N(400))) }
+
+// idOf returns the id of a value. A corrupt value has an id that no record was published with.
+func idOf(value []byte) string { return strings.TrimSuffix(strings.TrimRight(string(value), "x"), " ") }
+
+func (l ledger) add(r client.Record) { l[idOf(r.Value)] = place{r.Partition, r.Offset} }
+
+func (l ledger) has(id string) bool { _, ok := l[id]; return ok }
+
+// covers returns nil if l has each record of want, in the same place.
+func (l ledger) covers(want ledger) error {
+	var missing []place
+	for id, at := range want {
+		if got, ok := l[id]; !ok || got != at {
+			missing = append(missing, at)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("%d of %d records are missing, such as %v", len(missing), len(want), missing[:min(5, len(missing))])
+	}
+	return nil
+}
+
+// keys is the number of keys that produce uses in turn.
+const keys = 7
+
+// produce publishes bursts of records, and returns those that were acked so far. No publish may fail, and the acks of a
+// partition have consecutive offsets. A second client checks that a linearizable read sees each acked record.
+func (r *trial) produce(stream string) (acked ledger) {
+	acked, ends, c := ledger{}, map[uint32]uint64{}, r.connect()
+	publish := func(number int) error {
+		id := fmt.Sprint(number)
+		m := client.Message{Subject: stream, Key: fmt.Append(nil, number%keys), Value: valueOf(id)}
+		return c.PublishAsync(r.ctx, m, func(a client.Ack, err error) {
+			if !r.ok(err, "publish to "+stream) {
+				return
+			}
+			if a.Offset != ends[a.Partition] || a.Quorum < 2 {
+				r.fail("ack", "%s: %+v, want offset %d on a majority", stream, a, ends[a.Partition])
+			}
+			ends[a.Partition], acked[id] = a.Offset+1, place{a.Partition, a.Offset}
+			r.counts["acks"]++
+		})
+	}
+	r.goWriter("the producer of "+stream, func() {
+		for number := 0; r.pause(400 * time.Millisecond); {
+			for range 1 + rand.N(5) {
+				r.ok(publish(number), "publish to "+stream)
+				number++
+				time.Sleep(rand.N(2 * time.Millisecond))
+			}
+		}
+		r.ok(c.Flush(r.ctx), "flush")
+	})
+	reader := r.connect()
+	r.goWriter("the reader of "+stream, func() {
+		for r.pause(500 * time.Millisecond) {
+			end := ends[0]
+			got, err := reader.Fetch(r.ctx, stream, 0, client.FromNext(), client.Linearizable())
+			if r.ok(err, "fetch from "+stream) && got.HighWatermark < end {
+				r.fail("stale", "%s/0 ends at %d after the ack of offset %d", stream, got.HighWatermark, end-1)
+			}
+		}
+	})
+	return acked
+}
+
+// ok fails the test if a call has returned an error.
+func (w *world) ok(err error, call string) bool {
+	if err != nil {
+		w.fail("error", "%s: %v", call, err)
+	}
+	return err == nil
+}
+
+// read returns all records of a stream. None may be there twice.
+func (w *world) read(c *client.Client, stream string, partitions uint32) ledger {
+	ctx, cancel := context.WithTimeout(w.ctx, patience)
+	defer cancel()
+	stored := ledger{}
+	for p := range partitions {
+		for from := client.FromFirst(); ; {
+			got, err := c.Fetch(ctx, stream, p, from, client.Linearizable())
+			if !w.ok(err, "read "+stream) {
+				break
+			}
+			for _, rec := range got.Records {
+				if id := idOf(rec.Value); stored.has(id) {
+					w.fail("duplicate", "%s: %s at %v and at offset %d", rec.Subject, id, stored[id], rec.Offset)
+				}
+				stored.add(rec)
+			}
+			if from = client.FromOffset(got.Next); got.Next >= got.HighWatermark {
+				break
+			}
+		}
+	}
+	return stored
+}
+
+// checkStored checks that a stream has these records, and returns all that it has.
+func (w *world) checkStored(stream string, partitions uint32, want ledger) ledger {
+	stored := w.read(w.connect(), stream, partitions)
+	if err := stored.covers(want); err != nil {
+		w.fail("lost", "%s: %v", stream, err)
+	}
+	return stored
+}
+
+// awaitDelivered waits until the readers of a stream have received each acked record.
+func (w *world) awaitDelivered(stream string, acked, seen ledger) {
+	if err := within(patience, func() error { return seen.covers(acked) }); err != nil {
+		w.fail("skipped", "the readers of %s: %v", stream, err)
+	}
+}
