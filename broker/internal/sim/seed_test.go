@@ -144,6 +144,7 @@ func (r *trial) pause(most time.Duration) bool {
 
 // choose returns the names that a flag lists, or else those that the seed has chosen.
 func choose[T any](t *testing.T, flag, list string, all map[string]T, chosen []string) []string {
+	t.Helper()
 	if list != "" {
 		chosen = strings.Split(list, ",")
 	}

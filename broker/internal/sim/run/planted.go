@@ -28,6 +28,8 @@ var plantedEdits = []edit{
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
+	{file: "raft/partition_flight.go", old: "p.cfg.Committed(done)", new: "p.cfg.Committed(notAcked(done))"},
+	{file: "raft/partition_apply.go", old: "p.cfg.Committed(p.done)", new: "p.cfg.Committed(notAcked(p.done))"},
 	{file: "raft/planted.go", new: ackEarly},
 	// Only partitions answer without the leader, so the nodes still start with the current catalog.
 	atStart("raft/group_confirm.go", "(g *Group) Confirm(ctx context.Context) error",
@@ -41,10 +43,19 @@ func (p *Partition) ackEarlyLocked(o *outgoing) {
 	for i, pend := range o.pendings {
 		pend.Offset, pend.Term, pend.Quorum, pend.Voters = offset, o.term, 2, 3
 		offset += storageOffset(uint64(pend.Count))
-		o.pendings[i] = &Pending{Count: pend.Count, sum: pend.sum}
+		o.pendings[i] = &Pending{Count: pend.Count, sum: pend.sum, Owner: "acked"}
 		p.answers = append(p.answers, pend)
 	}
 	p.answerLocked()
+}
+
+func notAcked(all []*Pending) (rest []*Pending) {
+	for _, pend := range all {
+		if pend.Owner != "acked" {
+			rest = append(rest, pend)
+		}
+	}
+	return rest
 }
 `
 
