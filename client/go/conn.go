@@ -45,6 +45,7 @@ type conn struct {
 	isRemoved bool          // removed is closed; guarded by Client.mu
 	reads     atomic.Uint64 // counts reads that returned bytes
 	unacked   atomic.Int64  // bytes of batches that were sent and not answered
+	opening   atomic.Int32  // producers that wait for the answer to OPEN
 	largest   atomic.Int64  // bytes of the largest batch that was sent recently
 	retired   atomic.Bool   // dead or draining: no producer sends anything new here
 
@@ -330,7 +331,7 @@ func (cn *conn) keepAlive() {
 		case <-ticker.C:
 		}
 		bound, limit := idle, idle // limit is lower than bound while the node serves readers
-		if cn.c.topology.hasSeveralNodes() {
+		if cn.c.topology.hasAlternative() {
 			answer := answerTimeout + time.Duration(cn.largest.Load())*time.Second/slowestLink
 			bound = min(bound, silenceTimeout)
 			if cn.awaitsAnswer() {
@@ -372,7 +373,7 @@ func (cn *conn) sessionTime(most time.Duration) time.Duration {
 func (cn *conn) awaitsAnswer() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	return cn.calls > 0 || cn.unacked.Load() > 0
+	return cn.calls > 0 || cn.opening.Load() > 0 || cn.unacked.Load() > 0
 }
 
 // hasReaders reports whether subscriptions or members of consumers get their records on this connection.

@@ -138,12 +138,16 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 		}
 	}
 	warned := false
+	notBefore := make(map[string]time.Time) // by address: the end of the RetryAfter of a refusal
 	for round := 0; c.ctx.Err() == nil; round++ {
 		targets := c.candidates(left)
 		var refused error // by a node that does not accept the client's certificate or token
 		for _, a := range targets {
 			if cn := c.useExisting(); cn != nil {
 				return cn
+			}
+			if time.Now().Before(notBefore[a]) {
+				continue
 			}
 			ctx, cancel := c.ctx, context.CancelFunc(func() {})
 			if len(targets) > 1 {
@@ -158,7 +162,9 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 				return cn
 			}
 			level := slog.LevelDebug
-			if refusal := (*Error)(nil); errors.As(err, &refusal) && !refusal.Retriable && !warned {
+			if refusal, ok := errors.AsType[*Error](err); ok && refusal.Retriable {
+				notBefore[a] = time.Now().Add(refusal.RetryAfter)
+			} else if ok && !warned {
 				level, warned = slog.LevelWarn, true // this error will not go away by itself
 			}
 			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)

@@ -262,6 +262,8 @@ func (p *producer) openOn(cn *conn) error {
 	if err != nil {
 		return err
 	}
+	cn.opening.Add(1)
+	defer cn.opening.Add(-1)
 	cn.out.add(o.AppendTo(nil, corr))
 	cn.out.writeNow()
 	return <-s.result // always comes, from an answer or from lost

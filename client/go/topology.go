@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -336,7 +337,15 @@ func (t *topology) address(node uint64) string {
 	return t.nodes[node]
 }
 
-// several reports whether the cluster has more than one node.
+// hasAlternative reports whether the client can use another node if one is silent. Until the cluster has named its
+// nodes, each address given to Connect counts as one.
+func (t *topology) hasAlternative() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return cmp.Or(len(t.nodes), len(t.c.addresses)) > 1
+}
+
+// hasSeveralNodes reports whether the cluster has more than one node.
 func (t *topology) hasSeveralNodes() bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
