@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
 
@@ -13,8 +14,9 @@ import (
 // roomFor refuses a stream if the nodes have no memory for its replicas in addition to the others. Once the catalog has the stream, every
 // start needs that memory. It assumes that the replicas are spread evenly, and that all nodes have the limit of this one. The new replicas
 // count as existing until known is called: by then the catalog has them, or never will.
-func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
-	return en.roomForReplicas(spec.Name, en.replicasOf(max(int(spec.Partitions), 1), cmp.Or(spec.Replicas, cluster.DefaultReplicas)))
+func (en *Engine) roomFor(ctx context.Context, spec cluster.StreamSpec) (known func(), err error) {
+	replicas := cmp.Or(spec.Replicas, cluster.DefaultReplicas)
+	return en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
 }
 
 // replicasOf returns how many replicas the nodes hold of a stream.
@@ -22,8 +24,19 @@ func (en *Engine) replicasOf(partitions int, replicas uint8) int {
 	return partitions * max(min(int(replicas), len(en.Catalog.State().Nodes)), 1)
 }
 
-func (en *Engine) roomForReplicas(stream string, more int) (known func(), err error) {
-	if en.disk.Space.Full.Load() {
+// othersHaveDiskSpace reports whether the other nodes can store a majority of the replicas of a new partition.
+func (en *Engine) othersHaveDiskSpace(ctx context.Context, replicas uint8) bool {
+	nodes := 0
+	for id, s := range en.placer.Statuses(ctx, en.Catalog.State()) {
+		if id != en.Identity.Node && !s.DiskFull && s.DiskFree > s.DiskFloor {
+			nodes++
+		}
+	}
+	return nodes > en.replicasOf(1, replicas)/2
+}
+
+func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, more int) (known func(), err error) {
+	if en.disk.Space.Full.Load() && !en.othersHaveDiskSpace(ctx, replicas) {
 		return nil, en.disk.Space.Refusal()
 	}
 	limit := base.MaxPartitions(en.Config())
@@ -48,7 +61,7 @@ func (en *Engine) roomForReplicas(stream string, more int) (known func(), err er
 }
 
 // roomToGrow is roomFor for the partitions and replicas that an update adds to a stream.
-func (en *Engine) roomToGrow(name string, update *cluster.StreamUpdate) (known func(), err error) {
+func (en *Engine) roomToGrow(ctx context.Context, name string, update *cluster.StreamUpdate) (known func(), err error) {
 	st := en.Catalog.State().Stream(name)
 	if st == nil {
 		return func() {}, nil
@@ -64,7 +77,7 @@ func (en *Engine) roomToGrow(name string, update *cluster.StreamUpdate) (known f
 	if more <= 0 {
 		return func() {}, nil
 	}
-	return en.roomForReplicas(name, more)
+	return en.roomForReplicas(ctx, name, replicas, more)
 }
 
 // The first node of Config.Nodes begins the cluster alone, and the others join a moment later. Until they have, a new stream would get fewer

@@ -81,7 +81,7 @@ func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check boo
 	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
 		return nil, err
 	}
-	known, err := en.roomFor(spec)
+	known, err := en.roomFor(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 			}
 		}
 	}
-	known, err := en.roomToGrow(name, &update)
+	known, err := en.roomToGrow(ctx, name, &update)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +259,7 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, opti
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name
-			if known, err = en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
+			if known, err = en.roomFor(ctx, cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
 				return nil, err
 			}
 		}

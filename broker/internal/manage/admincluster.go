@@ -35,7 +35,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		}
 	}
 	s.Starting, s.Stopping, s.DiskFloor = mg.placer.CheckReplicas() != nil, mg.Draining.Load(), uint64(disk.Floor)
-	s.DiskSpare, s.Decision = uint64(mg.disk.Pool.Bytes()), mg.placer.Decision()
+	s.DiskFull, s.DiskSpare, s.Decision = disk.Full, uint64(mg.disk.Pool.Bytes()), mg.placer.Decision()
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
 	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {

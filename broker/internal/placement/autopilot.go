@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -42,7 +43,11 @@ func (pl *Placer) leadingTerm() storage.Term {
 
 // TooFull returns the nodes whose disks should get no new partitions, the fullest first.
 func (pl *Placer) TooFull() []uint64 {
-	return pl.Catalog.State().TooFull(pl.observed.Load().Observations, time.Now())
+	full := pl.Catalog.State().TooFull(pl.observed.Load().Observations, time.Now())
+	if me := pl.Identity.Node; pl.disk.Space.Full.Load() && !slices.Contains(full, me) { // the observations may be older
+		return slices.Insert(full, 0, me)
+	}
+	return full
 }
 
 // Decision returns what the autopilot does at present. It returns nil unless this node leads the catalog, and has looked at the cluster since.

@@ -39,6 +39,8 @@ type NodeStatus struct {
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 
+	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes; older versions do not send it
+
 	Decision *admin.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
