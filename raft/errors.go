@@ -5,16 +5,17 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/atleader"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // Errors that a caller may want to handle. The typed errors below unwrap to these and carry details.
 var (
 	// ErrNotLeader: nothing was written. Ask the leader. Retriable.
-	ErrNotLeader = errors.New("raft: this node does not lead the group")
+	ErrNotLeader = atleader.ErrNotLeader
 	// ErrUnknownOutcome: this node lost leadership while the entry was in flight, so the entry may or may not be committed. Retriable with
 	// the same sequence, because the leader recognises duplicates.
-	ErrUnknownOutcome = errors.New("raft: leadership was lost, so the outcome is unknown")
+	ErrUnknownOutcome = atleader.ErrUnknownOutcome
 	// ErrOverloaded: a queue is full, and nothing was written. Retriable after the delay.
 	ErrOverloaded = errors.New("raft: overloaded")
 	// ErrSequenceGap: an earlier batch of the producer is missing. Retriable from the expected sequence.
@@ -39,11 +40,11 @@ var (
 	// ErrTooLarge: the batch is larger than MaxEntryBytes.
 	ErrTooLarge = errors.New("raft: too large")
 	// ErrClosed: the group or partition was stopped.
-	ErrClosed = errors.New("raft: closed")
+	ErrClosed = atleader.ErrClosed
 	// ErrFailed: a write failed, and the group stopped for good. The process is about to exit.
 	ErrFailed = errors.New("raft: group failed")
 	// ErrNoPeer: the request could not be sent, because there is no connection to that server.
-	ErrNoPeer = errors.New("raft: no such peer")
+	ErrNoPeer = atleader.ErrNoPeer
 	// ErrRefused: this node never serves such a request.
 	ErrRefused = errors.New("raft: request refused")
 	// ErrFull: this replica's disk has no room for the entries.

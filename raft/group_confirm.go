@@ -33,7 +33,7 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 	g.expectReaders()
 	var answer ConfirmResponse
 	again := func(error) bool { return ctx.Err() == nil && g.ctx.Err() == nil }
-	err := g.atLeader(ctx, again, noLeader, func(leader ServerID) (err error) {
+	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			answer.Applied, err = g.confirmHere(ctx, request)
 		} else if err = g.call(ctx, leader, request, &answer, nil); errors.Is(err, ErrRefused) { // an older version leads

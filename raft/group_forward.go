@@ -2,18 +2,19 @@ package raft
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/atleader"
 )
 
 // Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be
 // reached, it waits until ctx ends or the replica is cut off. The caller must not change request until Forward returns.
 //
-// Errors: those of Forwarded, as Peers.Call returns them; ErrUnknownOutcome if the connection was lost after the request was sent;
-// ErrNotLeader, alone or together with the error of ctx; ErrClosed; ErrFailed.
+// Errors: those of Forwarded, as Peers.Call returns them; ErrUnknownOutcome if the connection was lost or the leader was
+// deposed after the request was sent; ErrNotLeader, alone or together with the error of ctx; ErrClosed; ErrFailed.
 func (g *Group) Forward(ctx context.Context, request []byte) error {
-	return g.atLeader(ctx, notTaken, g.CutOff, func(leader ServerID) error {
+	return g.atLeader(ctx, atleader.NotTaken, g.CutOff, func(ctx context.Context, leader ServerID) error {
 		if leader == g.cfg.Server {
 			return g.forwardHere(ctx, request)
 		}
@@ -32,11 +33,6 @@ func (g *Group) forwardHere(ctx context.Context, request []byte) error {
 	return g.cfg.Forwarded(ctx, request)
 }
 
-// notTaken reports whether err proves that the leader did nothing.
-func notTaken(err error) bool {
-	return errors.Is(err, ErrNotLeader) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)
-}
-
 // SetCutOff tells the group whether this replica is cut off: it gets nothing from a leader, and that will not change soon. While it is,
 // Confirm and Forward do not wait for a leader.
 func (g *Group) SetCutOff(is bool) { g.cutOff.Store(is) }
@@ -49,24 +45,21 @@ const leaderRetry = 20 * time.Millisecond
 
 // atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which again returns false.
 // If giveUp returns true, atLeader returns a *NotLeaderError instead of repeating.
-func (g *Group) atLeader(ctx context.Context, again func(error) bool, giveUp func() bool, ask func(leader ServerID) error) error {
-	for {
+func (g *Group) atLeader(ctx context.Context, again func(error) bool, giveUp func() bool, ask func(context.Context, ServerID) error) error {
+	current := func(context.Context) ServerID { return g.Leader() }
+	return atleader.Retry(ctx, func() (bool, error) {
 		err := error(&NotLeaderError{Group: g.cfg.ID})
 		if leader := g.Leader(); leader != "" {
-			err = ask(leader)
+			err = atleader.Await(ctx, leader, current, func(ctx context.Context) error { return ask(ctx, leader) })
 		}
-		if err == nil || !again(err) {
-			return err
+		switch {
+		case err == nil || !again(err):
+			return false, err
+		case giveUp():
+			return false, &NotLeaderError{Group: g.cfg.ID}
+		case g.ctx.Err() != nil:
+			return false, context.Cause(g.ctx)
 		}
-		if giveUp() {
-			return &NotLeaderError{Group: g.cfg.ID}
-		}
-		select {
-		case <-time.After(leaderRetry):
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", ctx.Err(), err)
-		case <-g.ctx.Done():
-			return context.Cause(g.ctx)
-		}
-	}
+		return true, err
+	})
 }

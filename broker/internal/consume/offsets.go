@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/atleader"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -82,12 +82,6 @@ type openOffset struct {
 	judged *scope.Consumer // see offsetRequest
 }
 
-// The wait before the leaders are asked again doubles each time.
-const (
-	firstOffsetPause = 10 * time.Millisecond
-	lastOffsetPause  = 250 * time.Millisecond
-)
-
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
 func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []*Offset, who Applicant, mayMake func(context.Context, *cluster.Stream) error) {
@@ -112,16 +106,13 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []
 			open = append(open, &openOffset{o, whole})
 		}
 	}
-	for pause := time.Duration(0); len(open) > 0; pause = min(max(2*pause, firstOffsetPause), lastOffsetPause) {
+	round := func() (again bool) {
 		answers := cs.askLeaders(ctx, r, open)
 		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.settle(ctx, &r, answers[o], who, mayMake) })
-		if len(open) > 0 {
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
-				return
-			}
-		}
+		return len(open) > 0
+	}
+	if round() && ctx.Err() == nil { // a new consumer needs a second round, so that has no pause
+		_ = atleader.Retry(ctx, func() (bool, error) { return round(), raft.ErrNotLeader }) // each offset has its own error
 	}
 }
 
@@ -156,22 +147,7 @@ func (o *openOffset) settle(ctx context.Context, r *offsetsRequest, a *offsetAns
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
 func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*openOffset) map[*openOffset]*offsetAnswer {
-	streams := make(map[uint64]*cluster.Stream)
-	for _, o := range open {
-		streams[o.Stream.ID] = o.Stream
-	}
-	look, cancel := context.WithTimeout(ctx, peer.StatusTime)
-	looked := cs.replicas.LookAt(look, slices.Collect(maps.Values(streams)), false)
-	cancel()
-	led := make(map[raft.ServerID][]*openOffset) // "": the leader is not known
-	for _, o := range open {
-		group := o.Stream.Partitions[o.Partition].Group
-		s, asked := looked[group]
-		if p := cs.replicas.Partitions.Group(group); p != nil && !asked {
-			s.Leader, _ = p.Raft.Leader()
-		}
-		led[s.Leader] = append(led[s.Leader], o)
-	}
+	led := cs.byLeader(ctx, open)
 	answers := make(map[*openOffset]*offsetAnswer, len(open))
 	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
 		if to == "" {
@@ -188,7 +164,16 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 		if to == cs.Self {
 			return cs.offsetsHere(ctx, request)
 		}
-		err = cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
+		current := func(ctx context.Context) raft.ServerID { // the answer is of use while the server leads any of the partitions
+			now := cs.byLeader(ctx, led[to])
+			if now[to] != nil {
+				return to
+			}
+			return slices.Min(slices.Collect(maps.Keys(now)))
+		}
+		err = atleader.Await(ctx, to, current, func(ctx context.Context) error {
+			return cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
+		})
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
@@ -202,6 +187,19 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 		}
 	}
 	return answers
+}
+
+// byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
+func (cs *Consumers) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
+	keys := make([]replica.Key, len(open))
+	for i, o := range open {
+		keys[i] = replica.Key{Stream: o.Stream.ID, Number: o.Partition}
+	}
+	leaders, led := cs.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]*openOffset)
+	for i, o := range open {
+		led[leaders[keys[i]]] = append(led[leaders[keys[i]]], o)
+	}
+	return led
 }
 
 func errNoLeader(st *cluster.Stream, partition uint32) *wire.Error {

@@ -27,7 +27,7 @@ func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []
 		return cluster.UnknownStream(subject, "does not exist: no stream captures this subject")
 	}
 	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
-	return en.replicas.AtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
+	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
 }
 
 // forwardHere publishes in a partition that this node leads, and returns when the record is stored.

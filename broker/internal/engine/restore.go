@@ -65,12 +65,12 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	}); err != nil {
 		return 0, err
 	}
-	end, err := en.restoreHere(ctx, &r) // not through AtLeader, which would encode the records
+	end, err := en.restoreHere(ctx, &r) // not through OnceAtLeader, which would encode the records
 	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
 		return end, err
 	}
 	var a restoreAnswer
-	if err := en.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestore, &r, &a); err != nil {
+	if err := en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestore, &r, &a); err != nil {
 		return 0, err
 	}
 	if a.Refused != nil {

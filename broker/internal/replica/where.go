@@ -2,7 +2,7 @@ package replica
 
 import (
 	"context"
-	"errors"
+	"iter"
 	"maps"
 	"slices"
 
@@ -94,14 +94,7 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 		}
 	}
 	found := make(map[uint64]State)
-	for r := range peer.AskEach(ctx, rs.peers, slices.Collect(maps.Keys(groups)), func(ctx context.Context, to raft.ServerID) (states []State, err error) {
-		request := replicasRequest{Groups: groups[to], Confirm: confirm}
-		if to == rs.Self { // without JSON: clients ask often
-			return rs.answerReplicas(ctx, request)
-		}
-		err = rs.peers.Ask(ctx, to, peer.AskReplicas, request, &states)
-		return states, err
-	}) {
+	for r := range rs.askReplicas(ctx, groups, confirm) {
 		for _, s := range r.Reply {
 			found[s.Group] = s
 		}
@@ -109,24 +102,16 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 	return found
 }
 
-// AtLeader asks the leader of a partition a question. The leader may be this node.
-func (rs *Replicas) AtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
-	_, err := rs.FindLed(st.ID, number)
-	to := rs.Self
-	if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok {
-		one := *st
-		one.Partitions = st.Partitions[:min(int(number)+1, len(st.Partitions))]
-		to = elsewhere.Leader
-		if p := rs.Partitions.Group(elsewhere.Group); p == nil || to == "" { // another replica knows the leader
-			to = rs.lookFrom(ctx, []*cluster.Stream{&one}, int(number), true)[elsewhere.Group].Leader
+// askReplicas asks each server for the state of its replicas of some groups.
+func (rs *Replicas) askReplicas(ctx context.Context, groups map[raft.ServerID][]uint64, confirm bool) iter.Seq[peer.Response[[]State]] {
+	return peer.AskEach(ctx, rs.peers, slices.Collect(maps.Keys(groups)), func(ctx context.Context, to raft.ServerID) (states []State, err error) {
+		request := replicasRequest{Groups: groups[to], Confirm: confirm}
+		if to == rs.Self { // without JSON: clients ask often
+			return rs.answerReplicas(ctx, request)
 		}
-		if to == "" {
-			return err
-		}
-	} else if err != nil {
-		return err
-	}
-	return rs.peers.Ask(ctx, to, q, request, reply)
+		err = rs.peers.Ask(ctx, to, peer.AskReplicas, request, &states)
+		return states, err
+	})
 }
 
 // reachable returns a server with a replica of a partition that this node does not hold. It prefers one to which this node has a

@@ -1,0 +1,119 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// AtLeader asks the leader of a partition an idempotent question. The leader may be this node. During an election it
+// tries again for up to ConfirmTime.
+func (rs *Replicas) AtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
+	return rs.atLeader(ctx, Key{st.ID, number}, atleader.Unanswered, q, request, reply)
+}
+
+// OnceAtLeader is AtLeader for a change that must not be made twice. It returns raft.ErrUnknownOutcome if a leader may
+// have made it.
+func (rs *Replicas) OnceAtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
+	return rs.atLeader(ctx, Key{st.ID, number}, atleader.NotTaken, q, request, reply)
+}
+
+func (rs *Replicas) atLeader(ctx context.Context, key Key, again func(error) bool, q peer.Question, request, reply any) error {
+	var giveUp time.Time
+	current := func(ctx context.Context) raft.ServerID { return rs.Leaders(ctx, key)[key] }
+	return atleader.Retry(ctx, func() (bool, error) {
+		leader := rs.Self
+		_, err := rs.FindLed(key.Stream, key.Number)
+		if errors.Is(err, raft.ErrNotLeader) {
+			leader = current(ctx)
+		} else if err != nil {
+			return false, err
+		}
+		if leader != "" {
+			err = atleader.Await(ctx, leader, current, func(ctx context.Context) error {
+				return rs.peers.Ask(ctx, leader, q, request, reply)
+			})
+		}
+		if giveUp.IsZero() {
+			giveUp = time.Now().Add(ConfirmTime)
+		}
+		return again(err) && time.Now().Before(giveUp) && rs.expectsLeader(key), err
+	})
+}
+
+// expectsLeader reports whether waiting for a leader of a partition is of any use.
+func (rs *Replicas) expectsLeader(key Key) bool {
+	if p := rs.Partitions.All()[key]; p != nil {
+		return !p.CutOff() && rs.Ctx.Err() == nil
+	}
+	_, servers := rs.replicasOf(key)
+	up := rs.peers.ConnectedServers()
+	return slices.ContainsFunc(servers, func(s raft.ServerID) bool { return slices.Contains(up, s) })
+}
+
+// replicasOf returns the group of a partition, and the servers with a replica. An unknown partition has no servers.
+func (rs *Replicas) replicasOf(key Key) (group uint64, servers []raft.ServerID) {
+	state := rs.Catalog.State()
+	st := state.Streams[key.Stream]
+	if st == nil || int(key.Number) >= len(st.Partitions) {
+		return 0, nil
+	}
+	at := &st.Partitions[key.Number]
+	for _, id := range at.Nodes {
+		if n := state.Nodes[id]; n != nil {
+			servers = append(servers, n.Server())
+		}
+	}
+	return at.Group, servers
+}
+
+// Leaders returns the leaders of partitions, or "" if none is known. If this node has no replica of one, it asks a
+// majority of the replicas, because a leader with a hung disk does not know that it was deposed.
+func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.ServerID {
+	type poll struct {
+		key     Key
+		missing int    // answers until a majority has answered
+		term    uint64 // of the newest leader so far
+	}
+	leaders, polls := make(map[Key]raft.ServerID), make(map[uint64]*poll)
+	groups := make(map[raft.ServerID][]uint64)
+	for _, key := range keys {
+		if p := rs.Partitions.All()[key]; p != nil && !p.Gone.Load() && !p.Joining.Load() {
+			leaders[key], _ = p.Raft.Leader()
+		} else if group, servers := rs.replicasOf(key); len(servers) > 0 && polls[group] == nil {
+			polls[group] = &poll{key: key, missing: len(servers)/2 + 1}
+			for _, server := range servers {
+				groups[server] = append(groups[server], group)
+			}
+		}
+	}
+	if len(polls) == 0 {
+		return leaders
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	for r := range rs.askReplicas(ctx, groups, false) {
+		for _, s := range r.Reply {
+			p := polls[s.Group]
+			if p == nil {
+				continue
+			}
+			if s.Leader != "" && s.Term >= p.term {
+				leaders[p.key], p.term = s.Leader, s.Term
+			}
+			if p.missing--; p.missing <= 0 && leaders[p.key] != "" {
+				delete(polls, s.Group)
+			}
+		}
+		if len(polls) == 0 {
+			break
+		}
+	}
+	return leaders
+}

@@ -1,0 +1,83 @@
+// Package atleader has the rule for a request that only the leader of a Raft group can answer: try again during an
+// election, and stop waiting when another server leads.
+package atleader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// The errors that decide whether a request may be sent again. Package raft exports and explains them.
+var (
+	ErrNotLeader      = errors.New("raft: this node does not lead the group")
+	ErrNoPeer         = errors.New("raft: no such peer")
+	ErrClosed         = errors.New("raft: closed")
+	ErrUnknownOutcome = errors.New("raft: leadership was lost, so the outcome is unknown")
+)
+
+// NotTaken reports whether err proves that the leader did nothing. Any request may be sent again then.
+func NotTaken(err error) bool {
+	return errors.Is(err, ErrNotLeader) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)
+}
+
+// Unanswered reports whether err means that no leader has answered. An idempotent request may be sent again then.
+func Unanswered(err error) bool { return NotTaken(err) || errors.Is(err, ErrUnknownOutcome) }
+
+const (
+	// The pause between two attempts is a tenth of the time since the first one, within these limits.
+	minPause, maxPause = 10 * time.Millisecond, 250 * time.Millisecond
+	// watchEvery is how often Await looks for a new leader. The old one then has as long again to answer: after a
+	// transfer it does, and only its answer tells the outcome.
+	watchEvery = 250 * time.Millisecond
+)
+
+// Retry calls attempt until it returns false, and returns the last error. If ctx ends first, it adds the error of ctx.
+func Retry(ctx context.Context, attempt func() (again bool, err error)) error {
+	for began := time.Now(); ; {
+		again, err := attempt()
+		if !again {
+			return err
+		}
+		if !sleep(ctx, min(max(time.Since(began)/10, minPause), maxPause)) {
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+	}
+}
+
+// Await calls ask, which sends a request to leader. If current names another leader meanwhile, Await cancels ask and
+// returns ErrUnknownOutcome. current runs on another goroutine, and returns "" if it knows no leader.
+func Await[S ~string](ctx context.Context, leader S, current func(context.Context) S, ask func(context.Context) error) error {
+	asking, cancel := context.WithCancel(ctx)
+	watched := make(chan struct{})
+	watch := time.AfterFunc(watchEvery, func() {
+		defer close(watched)
+		defer cancel()
+		for {
+			if now := current(asking); !sleep(asking, watchEvery) || now != "" && now != leader {
+				return
+			}
+		}
+	})
+	defer func() {
+		if cancel(); !watch.Stop() {
+			<-watched
+		}
+	}()
+	err := ask(asking)
+	if errors.Is(err, context.Canceled) && asking.Err() != nil && ctx.Err() == nil {
+		return ErrUnknownOutcome
+	}
+	return err
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
