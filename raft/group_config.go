@@ -68,16 +68,16 @@ type GroupConfig struct {
 	Observer Observer
 
 	// HeartbeatTimeout is how long a follower waits for its leader before it starts an election. raft adds a random time of up to as much
-	// again. Default 2 s. Heartbeats wait while an fdatasync runs, so with a shorter time a slow disk causes elections. On a node without
-	// peers, HeartbeatTimeout, ElectionTimeout and LeaderLease default to one hour.
+	// again. Default 2 s. On a node without peers, HeartbeatTimeout, ElectionTimeout and LeaderLease default to one hour.
 	HeartbeatTimeout time.Duration
 	// ElectionTimeout is how long an election may take before the next one starts. Default 2 s; at least HeartbeatTimeout.
+	// It grows while votes are slow (group_timers.go).
 	ElectionTimeout time.Duration
 	// CommitTimeout is how often an idle leader sends an append to each follower. With it the leader notices a follower that has lost
 	// entries. Default 1 s. A shorter time costs CPU in every group.
 	CommitTimeout time.Duration
-	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout: a follower
-	// answers heartbeats only after its current sync, and a slow sync must not end the leadership. With 3 s or more, and a Mux as
+	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout. During a
+	// slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more, and a Mux as
 	// Peers, an idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
 	// MaxAppendEntries is the largest number of entries in one request to a follower, and also the length

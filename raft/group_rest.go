@@ -138,18 +138,13 @@ func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) 
 	if t.rests() || t.ctx.Err() != nil || g.Failed() != nil || !r.follows(req) {
 		return false
 	}
-	awake := r.raft.ReloadableConfig()
-	resting := awake
-	resting.HeartbeatTimeout, resting.ElectionTimeout = singleTimeout, singleTimeout
-	if r.raft.ReloadConfig(resting) != nil {
-		return false
-	}
+	r.setTimers(func(s *timers) { s.resting = true })
 	var release func() bool
 	wake := func() {
 		release()
 		// Without this heartbeat, raft would find that it has not heard from its leader for long, and would start an election at once.
 		_, _ = t.handOver(req.heartbeat()) // fails only if raft stops
-		_ = r.raft.ReloadConfig(awake)     // raft has accepted these values before
+		r.setTimers(func(s *timers) { s.resting = false })
 		ended()
 	}
 	t.rest.wake.Store(&wake)

@@ -122,7 +122,7 @@ type guardedStable struct {
 func (s guardedStable) SetUint64(key []byte, v uint64) error {
 	err := s.group.Failed()
 	if err == nil {
-		if err = s.Stable.SetUint64(key, v); err == nil {
+		if err = s.group.storeBallot(func() error { return s.Stable.SetUint64(key, v) }); err == nil {
 			return nil
 		}
 		s.group.fail(err)
@@ -141,7 +141,7 @@ func (s guardedStable) Set(key, value []byte) error {
 	if err := s.group.inThePast(); err != nil && ServerID(value) == s.group.cfg.Server {
 		return err
 	}
-	err := s.Stable.Set(key, value)
+	err := s.group.storeBallot(func() error { return s.Stable.Set(key, value) })
 	if err != nil {
 		s.group.fail(err)
 	}
@@ -208,6 +208,7 @@ func (g *Group) followLeadership(r *run) {
 				r.trans.followers.lost(uint64(term))
 			}
 			if leader {
+				r.electionEnded()
 				term = storage.Term(r.raft.CurrentTerm())
 				g.reported.Store(0)
 				ask()

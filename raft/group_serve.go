@@ -77,6 +77,9 @@ func (g *Group) Deliver(request any) (any, error) {
 			return nil, err
 		}
 		request = g.capped(r)
+		if isHeartbeat(r) {
+			deliver = run.deliverHeartbeat
+		}
 	case *hraft.RequestVoteRequest:
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
 			return nil, err
@@ -98,6 +101,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		return nil, failed // the answer may depend on a term or vote that is not durable
 	}
 	if r, ok := response.(*hraft.AppendEntriesResponse); ok && r.Success {
+		run.electionEnded()
 		// raft reads this flag only after a failure. After a success it tells the leader that no reader waits.
 		r.NoRetryBackoff = !g.hasReaders()
 	}

@@ -25,6 +25,7 @@ type transport struct {
 	stop      context.CancelFunc
 	followers followers
 	rest      followerRest
+	timers    timers
 	ends      voterEnds
 	began     time.Time
 
@@ -81,11 +82,17 @@ func (t *transport) handOver(request any) (any, error) {
 	return t.handOverUntil(t.ctx, request)
 }
 
-// handOverBriefly returns ErrDiskStalled if raft does not take the request within ElectionTimeout.
+// handOverBriefly returns ErrDiskStalled if raft does not take the request within the election timeout, which
+// may grow meanwhile.
 func (t *transport) handOverBriefly(request any) (any, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.group.cfg.ElectionTimeout)
-	defer cancel()
-	return t.handOverUntil(ctx, request)
+	for began := time.Now(); time.Since(began) < t.electionTimeout(); {
+		ctx, cancel := context.WithDeadline(t.ctx, began.Add(t.electionTimeout()))
+		response, err := t.handOverUntil(ctx, request)
+		if cancel(); !errors.Is(err, ErrDiskStalled) {
+			return response, err
+		}
+	}
+	return nil, ErrDiskStalled
 }
 
 func (t *transport) handOverUntil(ctx context.Context, request any) (any, error) {
@@ -145,7 +152,7 @@ func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest) boo
 
 // callBriefly sends a request whose answer is useless after the time of an election.
 func (t *transport) callBriefly(to hraft.ServerID, request, response any) error {
-	ctx, cancel := context.WithTimeout(t.ctx, t.group.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(t.ctx, t.electionTimeout())
 	defer cancel()
 	return t.call(ctx, to, request, response, nil)
 }
@@ -273,7 +280,15 @@ func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *h
 	if err := t.mayCampaign(); err != nil {
 		return err
 	}
-	return t.callBriefly(id, req, resp)
+	// An answer that is too late for this election still tells how long the next one must wait.
+	ctx, cancel := context.WithTimeout(t.ctx, max(maxElection, t.electionTimeout()))
+	defer cancel()
+	began := time.Now()
+	err := t.call(ctx, id, req, resp, nil)
+	if err == nil {
+		t.group.voteTook(time.Since(began))
+	}
+	return err
 }
 
 func (t *transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse) error {

@@ -19,15 +19,29 @@ const (
 
 // votes tracks the requests of other candidates to this replica.
 type votes struct {
-	deciding atomic.Int32
+	deciding atomic.Int32  // requests and writes in progress
 	term     atomic.Uint64 // of the last vote that was granted
 	until    atomic.Int64  // winnerWithin after that vote, in nanoseconds after Group.began
 }
 
-// Electing reports whether this replica is about to vote for another one, or has just done so and has not heard from a leader since. A leader
+// Electing reports whether this replica is about to vote, or has just done so and has not heard from a leader since. A leader
 // may have been elected then, and a call of Campaign would depose it.
 func (g *Group) Electing() bool {
-	return g.votes.deciding.Load() > 0 || g.Leader() == "" && int64(time.Since(g.began)) < g.votes.until.Load()
+	if g.votes.deciding.Load() > 0 {
+		return true
+	}
+	r := g.current()
+	return g.Leader() == "" && (int64(time.Since(g.began)) < g.votes.until.Load() || r != nil && r.trans.timers.votesDue())
+}
+
+// storeBallot runs and measures a write of the term or the vote.
+func (g *Group) storeBallot(write func() error) error {
+	g.votes.deciding.Add(1)
+	defer g.votes.deciding.Add(-1)
+	began := time.Now()
+	err := write()
+	g.voteTook(2 * time.Since(began)) // a vote needs both writes
+	return err
 }
 
 // deliverVote gives a request for a vote to raft.

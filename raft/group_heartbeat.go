@@ -1,0 +1,29 @@
+package raft
+
+import (
+	"context"
+	"errors"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// deliverHeartbeat gives a heartbeat to raft. If raft is busy with a slow write of the same leader's entries, it answers
+// in raft's place, so that the leader keeps its lease. The answer changes no state, and is true: raft raises its term
+// before it grants a vote.
+func (r *run) deliverHeartbeat(request any) (any, error) {
+	t, g, req := r.trans, r.trans.group, request.(*hraft.AppendEntriesRequest)
+	if t.rests() {
+		t.wake()
+	}
+	for !g.stalled() {
+		ctx, cancel := context.WithTimeout(t.ctx, g.cfg.LeaderLease/4)
+		response, err := t.handOverUntil(ctx, req)
+		if cancel(); !errors.Is(err, ErrDiskStalled) {
+			return response, err
+		}
+		if g.cfg.Log.WriteAge() > 0 && !g.stalled() && g.Leader() == ServerID(req.ID) && r.raft.CurrentTerm() == req.Term {
+			return &hraft.AppendEntriesResponse{Term: req.Term, LastLog: r.raft.LastIndex(), Success: true}, nil
+		}
+	}
+	return t.handOver(req)
+}
