@@ -27,6 +27,9 @@ func (w *world) settled() error {
 		}
 	}
 	for _, st := range w.machines[0].node().Catalog.State().Streams {
+		if st.Deleted != 0 {
+			continue // its replicas do not run
+		}
 		for i := range st.Partitions {
 			if err := w.partitionSettled(st, i); err != nil {
 				return err
