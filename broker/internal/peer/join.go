@@ -265,12 +265,15 @@ func (ps *Peers) Settle(ctx context.Context) (err error) {
 	met := make(chan error, 1)
 	ps.Requests.Go(func() { met <- ps.meet(ps.Config().Others()) })
 	me := ps.Member()
-	told := time.Now()
+	told, wait := time.Now(), time.Second
 	for {
-		try, cancel := context.WithTimeout(ctx, time.Second)
+		try, cancel := context.WithTimeout(ctx, wait)
 		err := ps.Catalog.Announce(try, me)
 		if err == nil {
 			err = ps.Catalog.Confirm(try)
+		}
+		if try.Err() != nil && ps.Catalog.Group().Leader() != "" { // with slow disks, a commit takes longer
+			wait = min(2*wait, base.RequestTimeout)
 		}
 		cancel()
 		refused := ps.refused()

@@ -205,11 +205,10 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
 			"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node)}
 	}
-	// A node that has just joined does not know yet which nodes belong to the cluster.
-	if state := ps.Catalog.State(); len(state.Nodes) > 0 {
-		if err := state.NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run); err != nil {
-			return err
-		}
+	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog.
+	err := ps.Catalog.State().NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
+	if err != nil && (ps.CaughtUp.Load() || !errors.Is(err, cluster.ErrUnknownNode)) {
+		return err
 	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
