@@ -1,0 +1,129 @@
+//go:build sim
+
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/storage"
+	"github.com/tidewire/tidewire/storage/crashfs"
+)
+
+// Requests to replace a node wait for a leader while their senders die. After a power cut their connections stay open.
+func TestAbandonedReplace(t *testing.T) {
+	for round := range 6 {
+		t.Run(fmt.Sprint(round), func(t *testing.T) {
+			w := newCluster(t, 3)
+			check := w.storeRecords(3)
+			first, asked, lost := w.machines[0], w.machines[1], w.machines[2]
+			first.kill()
+			lost.kill()
+			lost.loseDisk()
+			w.configure = func(m *machine, cfg *base.Config) {
+				if m != first {
+					cfg.Join, cfg.Replace = asked.address(), lost.id
+				}
+			}
+			for range 4 {
+				spare := w.addMachine()
+				spare.start()
+				time.Sleep(303 * time.Millisecond)
+				spare.crash(round > 0)
+			}
+			w.machines = w.machines[:3]
+			w.heal()
+			w.await("recovery", time.Minute, w.complete)
+			w.await("recovery", time.Minute, w.healthy)
+			if got := lost.node().Self; round == 0 && got != "3.2" {
+				t.Errorf("the new node is %s, want 3.2: a request has outlived its connection", got)
+			}
+			check()
+		})
+	}
+}
+
+// A machine gets the id 5, and never returns. The cluster can still remove a voter, and then the id.
+func TestAbandonedJoin(t *testing.T) {
+	w := newCluster(t, 4)
+	gone := w.addMachine()
+	gone.crashAtStep(1, true)
+	gone.start()
+	time.Sleep(time.Second)
+	w.machines = w.machines[:4]
+	n := w.machines[0].node()
+	if n.Catalog.State().Nodes[5] == nil {
+		t.Fatal("the machine has not got an id")
+	}
+	must(w.connect().CreateStream(w.ctx, client.StreamConfig{Name: "a", Partitions: 2, Replicas: 3}))
+	w.removeNode(3)
+	w.removeNode(5)
+	w.await("recovery", time.Minute, w.complete)
+	w.await("recovery", time.Minute, w.healthy)
+}
+
+// removeNode removes a node from the cluster, and its machine from the world.
+func (w *world) removeNode(id int) {
+	w.t.Helper()
+	if i := slices.IndexFunc(w.machines, func(m *machine) bool { return m.id == id }); i >= 0 {
+		w.machines[i].stop()
+		w.machines = slices.Delete(w.machines, i, i+1)
+	}
+	n := w.machines[0].node()
+	if _, err := n.Placer.Remove(w.ctx, uint64(id), 0, false); err != nil {
+		w.t.Fatalf("remove node %d: %v", id, err)
+	}
+	w.await("removal", time.Minute, func() error {
+		nodes, members := n.Catalog.State().Nodes, n.Catalog.Group().Members()
+		if nodes[uint64(id)] != nil || len(members) != len(nodes) {
+			return fmt.Errorf("node %d is %+v, and the catalog's group has %+v", id, nodes[uint64(id)], members)
+		}
+		return nil
+	})
+}
+
+// A node crashes when it has only the beginning of the catalog, which names none of the current nodes.
+func TestJoinWithBeginningOfCatalog(t *testing.T) {
+	w := newCluster(t, 2)
+	for range 200 { // more entries than one append carries
+		must(w.machines[0].node().Catalog.DrainNode(w.ctx, 1, false))
+	}
+	w.boot(3)
+	m := w.addMachine()
+	w.removeNode(1)
+	w.removeNode(2)
+	syncs := 0
+	m.disk.OnStep = func(op crashfs.Op, name string) error {
+		if op == crashfs.OpSync && strings.HasSuffix(name, ".seg") {
+			if syncs++; syncs == 3 {
+				m.kill()
+			}
+		}
+		return nil
+	}
+	m.start()
+	time.Sleep(5 * time.Second)
+	if known := must(cluster.ReadCatalog(must(storage.Inspect(m.disk.Files(), "catalog")))).Nodes; len(known) != 2 {
+		t.Fatalf("the node knows %d nodes, want only the first two", len(known))
+	}
+	w.heal()
+	w.await("recovery", time.Minute, w.complete)
+}
+
+// A node joins and restarts although a change of the catalog takes seconds.
+func TestJoinWithSlowDisk(t *testing.T) {
+	w := newCluster(t, 1)
+	m := w.addMachine()
+	m.disk.SyncTime = 1500 * time.Millisecond
+	for range 2 {
+		m.start()
+		w.await("start", patience, m.started)
+		m.kill()
+	}
+}
