@@ -19,6 +19,8 @@ type waiter interface {
 //
 // Its goroutine runs only while there are futures, because most groups of a node are idle.
 type resolver struct {
+	watch waiter // also gets every result
+
 	mu      sync.Mutex
 	queue   []resolution
 	taken   []resolution // the part of the queue that the goroutine works on
@@ -32,8 +34,8 @@ type resolution struct {
 	waiter waiter
 }
 
-func newResolver() *resolver {
-	r := new(resolver)
+func newResolver(watch waiter) *resolver {
+	r := &resolver{watch: watch}
 	r.idle = sync.NewCond(&r.mu)
 	return r
 }
@@ -60,7 +62,9 @@ func (r *resolver) run() {
 		r.taken, r.queue = r.queue, r.taken[:0]
 		r.mu.Unlock()
 		for _, t := range r.taken {
-			t.waiter.resolved(t.future, t.future.Error())
+			err := t.future.Error()
+			t.waiter.resolved(t.future, err)
+			r.watch.resolved(t.future, err)
 		}
 		clear(r.taken)
 		r.mu.Lock()

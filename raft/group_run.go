@@ -37,11 +37,11 @@ func (g *Group) start() error {
 	g.reported.Store(0)
 	g.snaps.boot.Store(boot)
 	r := &run{
-		resolver: newResolver(),
 		notify:   make(chan bool),
 		barriers: make(chan barrierResult),
 		stop:     make(chan struct{}),
 	}
+	r.resolver = newResolver(&transferWatch{run: r})
 	r.trans = newTransport(g, func() { g.snaps.boot.Store(nil) })
 	if r.raft, err = g.newRaft(r); err != nil {
 		return err

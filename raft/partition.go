@@ -191,8 +191,7 @@ type Partition struct {
 	size     sizeHint
 	latency  time.Duration // average time of recent entries, from seal to apply
 
-	transferSince time.Time   // when raft first refused an entry because of a leadership transfer; zero if it does not refuse
-	retry         *time.Timer // resubmits entries that raft refused because of a leadership transfer
+	retry *time.Timer // resubmits entries that raft refused because of a leadership transfer
 
 	spare       []*outgoing // for reuse
 	spareFlight []*flight
@@ -401,7 +400,6 @@ func (p *Partition) leadership(leading bool, term storage.Term) {
 			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term", p.cfg.ID, term, len(p.inFlight)))
 		}
 		p.term, p.number, p.tail = term, 0, p.state.end
-		p.transferSince = time.Time{}
 		p.stamp = max(p.stamp, p.state.time)
 		clear(p.flights)
 		p.forgetKeysLocked()

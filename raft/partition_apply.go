@@ -68,7 +68,6 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 	o := p.takeLocked(h.term, h.number)
 	if o != nil {
 		p.recordLatencyLocked(time.Since(o.sealed))
-		p.transferSince = time.Time{}
 		p.startWaitLocked(o)
 		p.submitQueuedLocked()
 	}

@@ -276,20 +276,8 @@ func (p *Partition) dropLocked(o *outgoing) {
 // transferRetry is how long the partition waits before it submits entries again that raft refused during a leadership transfer.
 const transferRetry = 10 * time.Millisecond
 
-// transferLocked delays the next attempt. After an interrupted transfer, raft may refuse
-// entries for ever (hashicorp/raft #696). Only a new instance of raft helps then.
+// transferLocked delays the next attempt.
 func (p *Partition) transferLocked() {
-	now := time.Now()
-	if p.transferSince.IsZero() {
-		p.transferSince = now
-	}
-	if p.group != nil && now.Sub(p.transferSince) > 3*p.group.cfg.ElectionTimeout {
-		p.transferSince = now
-		if r := p.group.current(); r != nil {
-			p.logger.Warn("a leadership transfer does not end: raft is restarted")
-			p.background.Go(func() { p.group.restart(r) })
-		}
-	}
 	if p.retry == nil {
 		p.retry = time.AfterFunc(transferRetry, func() {
 			p.mu.Lock()
@@ -307,7 +295,6 @@ func (p *Partition) stepDownLocked(err error) {
 		return
 	}
 	p.term = 0
-	p.transferSince = time.Time{}
 	clear(p.flights)
 	p.claimed = nil
 	p.forgetKeysLocked()

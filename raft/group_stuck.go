@@ -1,0 +1,32 @@
+package raft
+
+import (
+	"errors"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// transferWatch restarts raft if a leadership transfer does not end. raft then refuses all entries for ever, also the
+// barrier of a later leadership (hashicorp/raft #696). Only the resolver's goroutine uses it.
+type transferWatch struct {
+	run         *run
+	since, last time.Time // of the refusals in a row; last is zero after any other result
+}
+
+// resolved sees the result of every future of the run.
+func (w *transferWatch) resolved(_ hraft.Future, err error) {
+	if !errors.Is(err, hraft.ErrLeadershipTransferInProgress) {
+		w.last = time.Time{}
+		return
+	}
+	g, now := w.run.trans.group, time.Now()
+	if now.Sub(w.last) > g.cfg.ElectionTimeout { // this may be another transfer
+		w.since = now
+	}
+	if w.last = now; now.Sub(w.since) > 3*g.cfg.ElectionTimeout {
+		w.since = now
+		g.logger.Warn("a leadership transfer does not end: raft is restarted")
+		g.goBackground(func() { g.restart(w.run) })
+	}
+}
