@@ -24,6 +24,7 @@ type Space struct {
 	Full     atomic.Bool  // publishes are refused
 	Stays    atomic.Bool  // they have been refused for stayTime, so neither a burst nor a change of the leader explains it
 	Free     atomic.Int64 // bytes free at the last look
+	newLead  atomic.Bool  // see LeadsNewPartition
 	total    atomic.Int64
 	floor    atomic.Int64  // bytes that stay free; 0: none
 	resume   atomic.Int64  // bytes that must be free before publishes go on: the floor, what is about to be taken, and some more
@@ -276,12 +277,16 @@ func (dk *Disk) lookAtDisk() error {
 	case !full && told:
 		dk.Log.Info("there is space again: publishes are taken", zap.Int64("free", free), zap.Int64("kept", floor))
 	}
-	if now := time.Now(); full && dk.Clustered && now.Sub(dk.gaveAway) >= giveAwayAgain {
+	if now, soon := time.Now(), s.newLead.Swap(false); full && dk.Clustered && (soon || now.Sub(dk.gaveAway) >= giveAwayAgain) {
 		dk.gaveAway = now
 		dk.Requests.Go(func() { dk.OnFull(dk.Ctx) }) // another node may have room
 	}
 	return nil
 }
+
+// LeadsNewPartition has a full node hand over its leaderships at the next look at the disk, so that the first publish
+// to a new stream does not wait for giveAwayAgain.
+func (dk *Disk) LeadsNewPartition() { dk.Space.newLead.Store(true) }
 
 // giveAwayAgain is how often a node without space hands its leaderships to others. A transfer can fail, and a leadership can come back. If no
 // node has space, they pass the leaderships around, which does no harm at this pace.

@@ -11,6 +11,9 @@ import (
 // TransferTime bounds the transfer of one leadership.
 const TransferTime = 5 * time.Second
 
+// firstElection is the term of the first leader of a new partition.
+const firstElection = 2
+
 // Leadership is what this node knows about who leads a partition, and who should.
 //
 // The catalog prefers one node for each partition. That node asks for the leadership once after its start, after it was drained, and after the

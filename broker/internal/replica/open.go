@@ -166,6 +166,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			p.Attached.Lead(leads)
 			p.Followers.lead(leads, term)
 			rs.leadershipChanged(p, leads)
+			if leads && term == firstElection {
+				rs.disk.LeadsNewPartition()
+			}
 		},
 	}
 	isNew := data.Bounds().Last == 0
