@@ -58,8 +58,9 @@ type Group struct {
 	changed time.Time     // when leads changed
 	leading chan struct{} // closed while this node leads
 
-	votes       votes
-	reconcileMu sync.Mutex // held during a change of members, so that there is one at a time
+	votes        votes
+	transferring atomic.Bool // one transfer at a time, so that calls do not accumulate while the disk hangs
+	reconcileMu  sync.Mutex  // held during a change of members, so that there is one at a time
 
 	ctx        context.Context // ends with the group; context.Cause returns the reason
 	end        context.CancelCauseFunc

@@ -96,8 +96,14 @@ func (g *Group) Transfer(ctx context.Context, to ServerID) error {
 	if err != nil {
 		return err
 	}
+	for !g.transferring.CompareAndSwap(false, true) {
+		if !sleep(ctx, leaderRetry) {
+			return ctx.Err()
+		}
+	}
 	done := make(chan error, 1)
 	ok := g.goBackground(func() {
+		defer g.transferring.Store(false)
 		// If raft shuts down, it never answers a transfer that it has not begun. So raft must not be stopped meanwhile.
 		g.restartMu.Lock()
 		defer g.restartMu.Unlock()
@@ -109,6 +115,7 @@ func (g *Group) Transfer(ctx context.Context, to ServerID) error {
 		done <- r.raft.LeadershipTransferToServer(hraft.ServerID(next), hraft.ServerAddress(next)).Error()
 	})
 	if !ok {
+		g.transferring.Store(false)
 		return ErrClosed
 	}
 	select {

@@ -37,7 +37,7 @@ func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.Serv
 }
 
 // HandOver gives this node's leaderships to other nodes, so that these take publishes at once. A node does that when it stops, and when its
-// disk is almost full.
+// disk is almost full or hangs.
 func (pl *Placer) HandOver(ctx context.Context) {
 	if !pl.Clustered || pl.Catalog == nil {
 		return
@@ -59,6 +59,17 @@ func (pl *Placer) HandOver(ctx context.Context) {
 		})
 	}
 	all.Wait()
+}
+
+// HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its idle
+// groups would not elect another leader, because none of their own writes hangs.
+func (pl *Placer) HandOverWhileStalled() {
+	for range pl.Every(time.Second) {
+		if pl.Stalled.Load() {
+			pl.HandOver(pl.Ctx)
+			pl.Pause(replica.TransferTime) // each failure is logged
+		}
+	}
 }
 
 const (
@@ -99,7 +110,8 @@ func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *clu
 	if pl.bridge(p.Raft.Group()) != "" {
 		return true
 	}
-	if now.Before(l.Next) || pl.disk.Space.Full.Load() || len(p.Damage.Kept(p.Raft.LocalStart())) > 0 || !l.Changes.CompareAndSwap(false, true) {
+	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() || len(p.Damage.Kept(p.Raft.LocalStart())) > 0 ||
+		!l.Changes.CompareAndSwap(false, true) {
 		return true
 	}
 	l.Next = now.Add(max(l.Wait, claimAfter))

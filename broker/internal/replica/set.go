@@ -240,7 +240,7 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 
 // WriteAge is how long the oldest write under way has been running.
 func (rs *Replicas) WriteAge() time.Duration {
-	oldest := rs.disk.CatalogLog.WriteAge()
+	oldest := max(rs.disk.CatalogLog.WriteAge(), time.Duration(rs.termWriteAge.Load()))
 	for _, p := range rs.Partitions.All() {
 		oldest = max(oldest, p.Raft.Log().WriteAge())
 	}

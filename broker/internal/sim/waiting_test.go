@@ -1,0 +1,140 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// succeeds makes one call, which must succeed within the limit.
+func (w *world) succeeds(what string, limit time.Duration, call func(context.Context) error) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.ctx, limit)
+	defer cancel()
+	began := time.Now()
+	w.await(what, 0, func() error { return call(ctx) })
+	w.say("%s: %s took %.1f s", w.t.Name(), what, time.Since(began).Seconds())
+}
+
+// leaderOfCatalog returns the leader of a settled cluster.
+func (w *world) leaderOfCatalog() *machine {
+	return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.node().Catalog.Leads() })]
+}
+
+// connectOnlyTo returns a Go client that has the address of one node.
+func (w *world) connectOnlyTo(m *machine) *client.Client {
+	c := must(client.Connect(w.ctx, m.address(), client.WithDialer(w.newHost().DialContext)))
+	w.t.Cleanup(func() { go c.Close() })
+	return c
+}
+
+func publishOne(c *client.Client, subject string) func(context.Context) error {
+	return func(ctx context.Context) error {
+		_, err := c.Publish(ctx, client.Message{Subject: subject})
+		return err
+	}
+}
+
+func TestNoWaitForASilentNode(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	w.machines[0].cutPower()
+	w.succeeds("publish", 6*time.Second, publishOne(c, "a"))
+}
+
+// The leader's disk hangs while it stores the command, so it never answers. The followers have the command, and commit it.
+func TestNoWaitForADeposedLeader(t *testing.T) {
+	w := newCluster(t, 3)
+	time.Sleep(5 * time.Second)
+	leader := w.leaderOfCatalog()
+	c := w.connectOnlyTo(w.machines[leader.id%3])
+	leader.disk.Hung = true
+	w.succeeds("create", 20*time.Second, func(ctx context.Context) error {
+		_, err := c.CreateStream(ctx, client.StreamConfig{Name: "a"})
+		return err
+	})
+}
+
+func TestNoWaitForAFullNode(t *testing.T) {
+	w := newCluster(t, 3)
+	c := w.connect()
+	fill := func(m *machine) {
+		m.disk.Fill(minFree / 2)
+		w.await("full", patience, func() error {
+			if !m.node().Disk.Space.Full.Load() {
+				return errors.New("the node has room")
+			}
+			return nil
+		})
+	}
+	fill(w.machines[0])
+	for _, s := range []client.StreamConfig{{Name: "a", Replicas: 1, Partitions: 3}, {Name: "b", Replicas: 3}} {
+		w.succeeds("create", 5*time.Second, func(ctx context.Context) error {
+			_, err := c.CreateStream(ctx, s)
+			return err
+		})
+	}
+	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
+	w.succeeds("publish", 5*time.Second, publishOne(c, "b"))
+
+	fill(w.machines[1])
+	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
+	defer cancel()
+	if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "c", Replicas: 3}); !errors.Is(err, client.ErrOverloaded) {
+		t.Errorf("with a full majority: got %v, want OVERLOADED", err)
+	}
+}
+
+// Nodes with and without a replica ask the leader of a partition just as it fails.
+func TestQuestionOutlastsAnElection(t *testing.T) {
+	w := newCluster(t, 4)
+	w.create(&adminv1.Stream{Name: "a"})
+	for _, m := range w.machines {
+		leader := w.leader("a")
+		if m == leader {
+			continue
+		}
+		leader.cutPower()
+		w.succeeds("question", 5*time.Second, func(ctx context.Context) error {
+			_, err := consume.CountOfDoor(ctx, m.node().Replicas, m.node().Catalog.State().Stream("a"))
+			return err
+		})
+		w.heal()
+		w.await("recovery", time.Minute, w.settled)
+	}
+}
+
+// A write to the catalog hangs, so the node refuses clients. It has written nothing to the partition that it leads.
+func TestNoWaitForAnIdleLeaderWithAHungDisk(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	leader := w.leader("a")
+	c := w.connectOnlyTo(w.machines[leader.id%3])
+	leader.disk.Hung = true
+	go c.CreateStream(w.ctx, client.StreamConfig{Name: "b"})
+	time.Sleep(15 * time.Second)
+	w.succeeds("publish", 5*time.Second, publishOne(c, "a"))
+}
+
+// The only write that hangs is that of the successor's term.
+func TestNoWaitForALeaderThatCannotStepDown(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	w.succeeds("publish", time.Second, publishOne(c, "a"))
+	time.Sleep(10 * time.Second)
+	leader := w.leader("a")
+	leader.disk.Hung = true
+	go leader.replica(leader.node().Catalog.State().Stream("a").ID, 0).Raft.Group().Transfer(w.ctx, "")
+	time.Sleep(time.Second)
+	w.succeeds("publish", 10*time.Second, publishOne(c, "a"))
+}
