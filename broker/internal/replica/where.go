@@ -80,6 +80,7 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 	}
 	all := rs.Partitions.All()
 	groups := make(map[raft.ServerID][]uint64)
+	elsewhere := make(map[Key]*cluster.Partition)
 	for _, st := range streams {
 		for i := first; i < len(st.Partitions); i++ {
 			at := &st.Partitions[i]
@@ -88,10 +89,17 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 					groups[rs.Self] = append(groups[rs.Self], at.Group)
 				}
 			} else if !rs.reads(at, p) {
-				server := rs.reachable(at)
-				groups[server] = append(groups[server], at.Group)
+				elsewhere[Key{st.ID, uint32(i)}] = at
 			}
 		}
+	}
+	leaders, linked := rs.Leaders(ctx, slices.Collect(maps.Keys(elsewhere))...), rs.peers.LinkedServers()
+	for key, at := range elsewhere {
+		server := leaders[key] // any other replica may have a hung or full disk
+		if !slices.Contains(linked, server) {
+			server = rs.reachable(at)
+		}
+		groups[server] = append(groups[server], at.Group)
 	}
 	found := make(map[uint64]State)
 	for r := range rs.askReplicas(ctx, groups, confirm) {

@@ -138,3 +138,21 @@ func TestNoWaitForALeaderThatCannotStepDown(t *testing.T) {
 	time.Sleep(time.Second)
 	w.succeeds("publish", 10*time.Second, publishOne(c, "a"))
 }
+
+// A node without a replica describes a partition whose replica with a hung disk neither confirms nor knows the leader.
+func TestNoWaitForAHungReplicaElsewhere(t *testing.T) {
+	w := newCluster(t, 4)
+	w.create(&adminv1.Stream{Name: "a"})
+	hung := w.leader("a")
+	st := hung.node().Catalog.State().Stream("a")
+	c := w.connectOnlyTo(w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.replica(st.ID, 0) == nil })])
+	hung.disk.Hung = true
+	w.succeeds("publish", 30*time.Second, publishOne(c, "a"))
+	w.succeeds("describe", time.Second, func(ctx context.Context) error {
+		s, err := c.Stream(ctx, "a")
+		if err == nil && s.Records() != 1 {
+			t.Errorf("got %+v, want one record", s)
+		}
+		return err
+	})
+}
