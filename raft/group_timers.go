@@ -54,11 +54,11 @@ func (r *run) electionEnded() {
 	}
 }
 
-// votesDue reports whether other replicas may still be storing their votes in the present election.
-func (s *timers) votesDue() bool {
+// votesDue reports whether other replicas may still be storing their votes in the present election after a while.
+func (s *timers) votesDue(after time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Since(s.measured) < time.Duration(s.needed.Load())
+	return time.Since(s.measured)+after < time.Duration(s.needed.Load())
 }
 
 // setTimers makes a change, and gives raft the timeouts that follow from it. It does not block.

@@ -283,6 +283,8 @@ func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *h
 	// An answer that is too late for this election still tells how long the next one must wait.
 	ctx, cancel := context.WithTimeout(t.ctx, max(maxElection, t.electionTimeout()))
 	defer cancel()
+	t.group.votes.asking.Add(1)
+	defer t.group.votes.asking.Add(-1)
 	began := time.Now()
 	err := t.call(ctx, id, req, resp, nil)
 	if err == nil {

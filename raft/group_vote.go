@@ -17,9 +17,10 @@ const (
 	standAfter = 100 * time.Millisecond
 )
 
-// votes tracks the requests of other candidates to this replica.
+// votes tracks the part of this replica in elections.
 type votes struct {
 	deciding atomic.Int32  // requests and writes in progress
+	asking   atomic.Int32  // this replica's own requests without an answer
 	term     atomic.Uint64 // of the last vote that was granted
 	until    atomic.Int64  // winnerWithin after that vote, in nanoseconds after Group.began
 }
@@ -31,7 +32,7 @@ func (g *Group) Electing() bool {
 		return true
 	}
 	r := g.current()
-	return g.Leader() == "" && (int64(time.Since(g.began)) < g.votes.until.Load() || r != nil && r.trans.timers.votesDue())
+	return g.Leader() == "" && (int64(time.Since(g.began)) < g.votes.until.Load() || r != nil && r.trans.timers.votesDue(0))
 }
 
 // storeBallot runs and measures a write of the term or the vote.
@@ -95,12 +96,13 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 // raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This one names no candidate
 // and no log: raft does not grant it, and keeps its term if it knows a leader by now.
 func (t *transport) standNext(term uint64) {
-	select {
-	case <-time.After(standAfter):
-	case <-t.ctx.Done():
-		return
-	}
 	g := t.group
+	for due := true; due; {
+		due = g.votes.asking.Load() > 0 && t.timers.votesDue(standAfter) // a voter with a slow disk may still decide the election
+		if !sleep(t.ctx, standAfter) {
+			return
+		}
+	}
 	if !g.undecided(term) || t.mayCampaign() != nil {
 		return
 	}
