@@ -95,7 +95,7 @@ func (g *Group) cutBefore(damage *storage.CorruptError) error {
 	if infos := g.cfg.Log.Snapshots(); len(infos) > 0 {
 		from = max(from, infos[len(infos)-1].Index+1) // damage below the snapshot stays
 	}
-	if err := g.cfg.Log.TruncateSuffix(from); err != nil {
+	if err := g.cfg.Log.Rewind(from); err != nil {
 		return fmt.Errorf("raft: cutting the log of group %d before the damage: %w", g.cfg.ID, err)
 	}
 	if damage.FirstIndex == 1 && g.logs.first != nil {

@@ -127,7 +127,6 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		p.applyIDsLocked(e, h)
 	}
 	p.setEndLocked(e)
-	// After a failure nothing is acknowledged: the entry's future answers it, with an error.
 	answer := o != nil && p.to.Failed() == nil // After a failure nothing is acknowledged: the entry's future answers the batches, with an error.
 	if answer {
 		p.done = append(p.done[:0], o.pendings...)
@@ -213,6 +212,9 @@ func (m partitionMachine) Restore(data []byte) error {
 	p.stamp = max(p.stamp, state.time)
 	p.mu.Unlock()
 	p.raiseHighWatermark(state.end)
+	if b := p.cfg.Log.Bounds(); p.LocalStart() > b.End { // the log was cut at a corrupt entry, so this replica lags now
+		p.logStart.Store(uint64(b.Start))
+	}
 	// If a snapshot was installed, the log begins at the snapshot, even if the leader had not moved the log start yet.
 	p.setLogStart(max(state.logStart, p.cfg.Log.Bounds().Start))
 	return nil

@@ -167,7 +167,7 @@ func (p *Partition) setLogStart(to storage.Offset) {
 func (p *Partition) trim() {
 	for {
 		p.mu.Lock()
-		to := p.LocalStart()
+		to := min(p.LocalStart(), p.state.end) // the replay may still cut the log after the applied entries
 		if to <= p.cfg.Log.Bounds().Start || p.to.Failed() != nil {
 			p.trimming = false
 			p.mu.Unlock()

@@ -13,7 +13,13 @@ import "fmt"
 //   - ErrPinned: a snapshot includes an entry to be removed
 //   - *CorruptError: the entry before from is damaged and there is no snapshot
 //     at that entry, so the log would not know the term of its last entry
-func (l *Log) TruncateSuffix(from Index) error {
+func (l *Log) TruncateSuffix(from Index) error { return l.truncateSuffix(from, false) }
+
+// Rewind is TruncateSuffix for committed entries that the caller fetches again. If it removes entries below the log start,
+// the log start moves back to the new end.
+func (l *Log) Rewind(from Index) error { return l.truncateSuffix(from, true) }
+
+func (l *Log) truncateSuffix(from Index, belowStart bool) error {
 	if err := l.beginWrite(); err != nil {
 		return err
 	}
@@ -33,7 +39,7 @@ func (l *Log) TruncateSuffix(from Index) error {
 	if err != nil {
 		return err
 	}
-	if end.offset < start {
+	if end.offset < start && !belowStart {
 		return fmt.Errorf("%w: cut back to offset %d, the log starts at %d", ErrOutOfRange, end.offset, start)
 	}
 	return l.timed(func() error { return l.cut(keep, end) })
@@ -89,7 +95,7 @@ func (l *Log) cut(keep int, end mark) error {
 	}
 	err := l.commitManifest(func(m *manifest) {
 		m.segments = m.segments[:keep]
-		m.commit = min(m.commit, end.index)
+		m.commit, m.start = min(m.commit, end.index), min(m.start, end.offset)
 		if keep > 0 {
 			last := &m.segments[keep-1]
 			last.sealed, last.end = true, end
@@ -116,7 +122,7 @@ func (l *Log) cut(keep int, end mark) error {
 	l.countSealedLocked()
 	l.seals++
 	l.tail, l.index = end, newDense(end.index+1)
-	l.commit = min(l.commit, end.index)
+	l.commit, l.start = min(l.commit, end.index), min(l.start, end.offset)
 	l.hot.truncate(end.index + 1)
 	l.generation++
 	l.mu.Unlock()

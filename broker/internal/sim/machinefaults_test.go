@@ -3,8 +3,10 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -66,6 +68,34 @@ func TestFlippedBitIsNotServed(t *testing.T) {
 		w.checkStored("a", 1, acked)
 	}
 	w.await("recovery", time.Minute, w.healthy)
+}
+
+// The log start can be in the middle of a segment, after entries that each start of the node applies again.
+func TestCorruptEntryBelowLogStart(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c, acked := w.connect(), ledger{}
+	must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte("deleted")}))
+	w.publishMore(c, "a", 3, acked)
+	m, id := w.leader("a"), must(c.Stream(w.ctx, "a")).ID
+	w.ok(m.replica(id, 0).Raft.DeleteBelow(1), "delete")
+	w.publishMore(c, "a", 3, acked)
+	time.Sleep(time.Second)
+
+	m.cutPower()
+	files := m.disk.Files()
+	for _, name := range files.Files() {
+		if strings.HasPrefix(name, "partitions/") {
+			files.WriteFile(name, bytes.ReplaceAll(files.ReadFile(name), []byte("deleted"), []byte("Deleted")))
+		}
+	}
+	m.start()
+	w.await("recovery", time.Minute, w.settled)
+	time.Sleep(time.Second)
+	if p := m.replica(id, 0).Raft; p.LogStart() != 1 || p.Log().Bounds().Start != 1 {
+		t.Errorf("the replica starts at %d and its log at %d, want 1", p.LogStart(), p.Log().Bounds().Start)
+	}
+	w.checkStored("a", 1, acked)
 }
 
 func TestLeaderClockStampsRecords(t *testing.T) {
