@@ -112,6 +112,11 @@ func (r *trial) checkRecovery() {
 		return nil
 	})
 	r.await("unsettled", patience, r.settled)
+	if rand.N(3) == 0 { // not always, because a restart also cures a node that is stuck
+		r.inject("blackout", r.victim)
+		r.heal()
+		r.await("unsettled", patience, r.settled)
+	}
 	for _, check := range r.checks {
 		check()
 	}

@@ -103,7 +103,7 @@ func (r *trial) streamsWork() {
 			}
 			r.counts["streams"]++
 			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: valueOf(name)})
-			if r.pause(time.Second); r.ok(err, "publish to "+name) && !r.read(c, name, 1).has(name) {
+			if r.pause(time.Second); r.ok(err, "publish to "+name) && !r.read(c, name, 1).has(name) && !r.t.Failed() {
 				r.fail("lost", "the record of %s", name)
 			}
 			r.say("  delete %s: %v", name, c.DeleteStream(r.ctx, name, true))

@@ -142,7 +142,7 @@ func (w *world) read(c *client.Client, stream string, partitions uint32) ledger 
 // checkStored checks that a stream has these records, and returns all that it has.
 func (w *world) checkStored(stream string, partitions uint32, want ledger) ledger {
 	stored := w.read(w.connect(), stream, partitions)
-	if err := stored.covers(want); err != nil {
+	if err := stored.covers(want); err != nil && w.failures["error"] == 0 {
 		w.fail("lost", "%s: %v", stream, err)
 	}
 	return stored

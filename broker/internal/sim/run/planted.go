@@ -23,8 +23,9 @@ var planted = []struct {
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
 var plantedEdits = []edit{
 	{file: "storage/planted.go", new: "package storage\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
-	// Only appends lack the sync, so the nodes still start after a power cut.
-	atStart("storage/limits.go", "(s *SyncLimit) sync(f File) error", `if Planted == "no-fsync" { return nil }`),
+	// Only appends to a log with records lack the sync. A node refuses to start with an empty log, which is too easy to find.
+	{file: "storage/append.go", old: "if err := l.cfg.Syncs.sync(s.file); err != nil {\n\t\treturn 0,",
+		new: `if Planted == "no-fsync" && at.offset > 0 {} else if err := l.cfg.Syncs.sync(s.file); err != nil {` + "\nreturn 0,"},
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
