@@ -12,44 +12,71 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
-// Requests to replace a node wait for a leader while their senders die. After a power cut their connections stay open.
+// Requests to replace a node wait for a leader while their senders are killed.
 func TestAbandonedReplace(t *testing.T) {
-	for round := range 6 {
-		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			w := newCluster(t, 3)
-			check := w.storeRecords(3)
-			first, asked, lost := w.machines[0], w.machines[1], w.machines[2]
-			first.kill()
-			lost.kill()
-			lost.loseDisk()
-			w.configure = func(m *machine, cfg *base.Config) {
-				if m != first {
-					cfg.Join, cfg.Replace = asked.address(), lost.id
-				}
-			}
-			for range 4 {
-				spare := w.addMachine()
-				spare.start()
-				time.Sleep(303 * time.Millisecond)
-				spare.crash(round > 0)
-			}
-			w.machines = w.machines[:3]
-			w.heal()
-			w.await("recovery", time.Minute, w.complete)
-			w.await("recovery", time.Minute, w.healthy)
-			if got := lost.node().Self; round == 0 && got != "3.2" {
-				t.Errorf("the new node is %s, want 3.2: a request has outlived its connection", got)
-			}
-			check()
-		})
+	w := newCluster(t, 3)
+	check := w.storeRecords(3)
+	first, asked, lost := w.machines[0], w.machines[1], w.machines[2]
+	first.kill()
+	lost.kill()
+	lost.loseDisk()
+	asked.kill()
+	asked.start() // a node that starts lets requests wait; a running one soon refuses them
+	time.Sleep(500 * time.Millisecond)
+	w.configure = func(m *machine, cfg *base.Config) {
+		if m != first {
+			cfg.Join, cfg.Replace = asked.address(), lost.id
+		}
 	}
+	for range 4 {
+		spare := w.addMachine()
+		spare.start()
+		time.Sleep(303 * time.Millisecond)
+		spare.kill()
+	}
+	w.machines = w.machines[:3]
+	first.start()
+	w.await("start", patience, first.started)
+	time.Sleep(time.Second)
+	w.heal()
+	w.await("recovery", time.Minute, w.complete)
+	w.await("recovery", time.Minute, w.healthy)
+	if got := lost.node().Self; got != "3.2" {
+		t.Errorf("the new node is %s, want 3.2: a request has outlived its connection", got)
+	}
+	check()
 }
 
-// A machine gets the id 5, and never returns. The cluster can still remove a voter, and then the id.
+// After a power cut of its sender, the connection of a request stays open. The next request overtakes it.
+func TestAbandonedReplaceIsOvertaken(t *testing.T) {
+	w := newCluster(t, 4)
+	late, lost := w.machines[1], w.machines[3]
+	lost.kill()
+	lost.loseDisk()
+	time.Sleep(time.Second)
+	late.isolate()
+	spare := w.addMachine()
+	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Replace = late.address(), lost.id }
+	spare.start()
+	time.Sleep(100 * time.Millisecond)
+	spare.cutPower()
+	w.machines, w.configure = w.machines[:4], nil
+
+	lost.disk.Hung = true // it gets its identity, and does not run yet
+	lost.start()
+	time.Sleep(100 * time.Millisecond)
+	w.net.Heal()
+	time.Sleep(5 * time.Second)
+	w.heal()
+	w.await("recovery", time.Minute, w.complete)
+}
+
+// A machine gets the id 5, and never returns. The cluster can still replace a voter, and remove the id.
 func TestAbandonedJoin(t *testing.T) {
 	w := newCluster(t, 4)
 	gone := w.addMachine()
@@ -62,7 +89,15 @@ func TestAbandonedJoin(t *testing.T) {
 		t.Fatal("the machine has not got an id")
 	}
 	must(w.connect().CreateStream(w.ctx, client.StreamConfig{Name: "a", Partitions: 2, Replicas: 3}))
-	w.removeNode(3)
+	w.machines[2].loseDisk()
+	w.heal()
+	w.await("replacement", time.Minute, func() error {
+		members := n.Catalog.Group().Members()
+		if slices.ContainsFunc(members, func(m raft.Member) bool { return m.Server == "3.1" }) {
+			return fmt.Errorf("the lost node is still in the catalog's group: %+v", members)
+		}
+		return nil
+	})
 	w.removeNode(5)
 	w.await("recovery", time.Minute, w.complete)
 	w.await("recovery", time.Minute, w.healthy)
