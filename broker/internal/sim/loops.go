@@ -190,6 +190,12 @@ func (c *loopConn) Peek(n int) ([]byte, error) {
 	return c.in[:n], nil
 }
 
+func (c *loopConn) Next(n int) ([]byte, error) {
+	b, err := c.Peek(n)
+	c.in = c.in[len(b):]
+	return b, err
+}
+
 func (c *loopConn) Discard(n int) (int, error) {
 	if n <= 0 || n > len(c.in) {
 		n = len(c.in)
