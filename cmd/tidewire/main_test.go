@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/testenv"
 )
 
 var update = flag.Bool("update", false, "write the golden files anew")
@@ -31,6 +32,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	testenv.Clear()
 	debug.SetGCPercent(400) // as in a real node
 	// gnet's package has a pool of goroutines that lasts as long as the process.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),

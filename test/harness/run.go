@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+
+	"github.com/tidewire/tidewire/internal/testenv"
 )
 
 // runsDir, followed by the id of the user, has a directory for each test process, below the directory for temporary files. That directory is
@@ -20,6 +22,11 @@ var keepDir string
 // parallelTests is how many tests may run at the same time if the command line does not say it. They mostly wait: for disks, for elections, or
 // for a node to notice a fault. Tests that need the whole machine do not call t.Parallel, so they run alone.
 const parallelTests = 4
+
+// variables control the tests themselves: see ../README.md. Main removes all other variables of Tidewire.
+var variables = []string{"TIDEWIRE_FAULTS", "TIDEWIRE_FIGURES", "TIDEWIRE_FILES", "TIDEWIRE_KEEP", "TIDEWIRE_KILLS",
+	"TIDEWIRE_MINUTES", "TIDEWIRE_NODES", "TIDEWIRE_PARTITIONS", "TIDEWIRE_PAUSE_SECONDS", "TIDEWIRE_POWER_CUTS",
+	"TIDEWIRE_RECORDS", "TIDEWIRE_SEED", "TIDEWIRE_TLS", "TIDEWIRE_TROUBLES"}
 
 // Main runs the tests of a package that uses the harness. All temporary files are in one directory, which Main removes. If a run was killed, the
 // next run removes what it has left. Main is for TestMain:
@@ -56,5 +63,6 @@ func run(m *testing.M) (code int, err error) {
 	if err := os.Setenv("TMPDIR", dir); err != nil { // also for the processes that the tests start
 		return 1, err
 	}
+	testenv.Clear(variables...)
 	return m.Run(), nil
 }

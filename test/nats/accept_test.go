@@ -37,6 +37,11 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	for _, entry := range os.Environ() { // a developer's settings must not reach the nodes
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "TIDEWIRE_") {
+			_ = os.Unsetenv(name)
+		}
+	}
 	stop := func() {}
 	if given := os.Getenv("ACCEPT_URL"); given != "" {
 		urls = strings.Split(given, ",")
