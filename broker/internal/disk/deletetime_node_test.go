@@ -93,7 +93,7 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 			c.Clock = func() time.Time { looks.Add(1); return time.UnixMilli(now.Load()) }
 		})
 		from := looks.Load()
-		Until(t, "the keeper looks at the clock", func() bool { return looks.Load() > from+20 })
+		Eventually(t, "the keeper looks at the clock", func() bool { return looks.Load() > from+20 })
 		return n
 	}
 	n := start()
@@ -140,14 +140,14 @@ func TestClockSettles(t *testing.T) {
 		c.Clock = func() time.Time { looks.Add(1); return time.UnixMilli(now.Load()) }
 	})
 	from := looks.Load()
-	Until(t, "the keeper looks at the clock", func() bool { return looks.Load() > from+20 })
+	Eventually(t, "the keeper looks at the clock", func() bool { return looks.Load() > from+20 })
 	now.Add(time.Hour.Milliseconds())
 	doubted := func() bool {
 		noted, err := n.Disk.Data.ReadClock()
 		return noted.Doubted() && err == nil
 	}
-	Until(t, "the clock is in doubt", doubted)
-	Until(t, "it is believed again", func() bool { return !doubted() })
+	Eventually(t, "the clock is in doubt", doubted)
+	Eventually(t, "it is believed again", func() bool { return !doubted() })
 }
 
 // The clock jumps, and the node is killed before it looks at the clock again. Records that this clock has stamped meanwhile do not prove
@@ -164,7 +164,7 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 		})
 	}
 	noted := func(n *node.Node) (c disk.ClockNote) {
-		Until(t, "the clock is noted", func() (ok bool) {
+		Eventually(t, "the clock is noted", func() (ok bool) {
 			c, _ = n.Disk.Data.ReadClock()
 			return !c.Seen().IsZero()
 		})
@@ -182,7 +182,7 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 	StopNode(t, n) // the node stops without looking at the clock
 
 	n = start()
-	Until(t, "the clock is in doubt", func() bool { return noted(n).Doubted() })
+	Eventually(t, "the clock is in doubt", func() bool { return noted(n).Doubted() })
 	p = Connect(t, n)
 	if h, got := p.Fetch(wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20, Start: wire.Start{From: wire.FromFirst}}); h.LogStart != 0 || len(got) != 5 {
 		t.Errorf("log start %d, %d records, want 0 and 5", h.LogStart, len(got))

@@ -47,7 +47,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 	if _, err := n.Catalog.UpdateStream(t.Context(), "roomier", cluster.StreamUpdate{Retention: &wire.Retention{}}); err != nil {
 		t.Fatal(err)
 	}
-	Until(t, "the stream has room", func() bool {
+	Eventually(t, "the stream has room", func() bool {
 		return n.Replicas.Partitions.All()[replica.Key{Stream: roomier.ID, Number: 0}].Stream().Retention == wire.Retention{}
 	})
 	sealSome := func() {
@@ -73,7 +73,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 		}
 		sealSome()
 		seen := looks.Load()
-		Until(t, "the keeper has looked a few times", func() bool { return looks.Load() > seen+50 })
+		Eventually(t, "the keeper has looked a few times", func() bool { return looks.Load() > seen+50 })
 		if st := n.Catalog.State().Streams[undeleted.ID]; st == nil || st.Deleted == 0 {
 			t.Fatalf("the deleted stream is %+v", st)
 		}
@@ -88,7 +88,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	roomy := n.Replicas.Partitions.All()[replica.Key{Stream: roomier.ID, Number: 0}].Raft
-	Until(t, "what is too much goes", func() bool { return roomy.LogStart() > 0 && n.Catalog.State().Streams[undeleted.ID] == nil })
+	Eventually(t, "what is too much goes", func() bool { return roomy.LogStart() > 0 && n.Catalog.State().Streams[undeleted.ID] == nil })
 	if note := n.Disk.NoteOlderCatalog(); note != "" {
 		t.Errorf("health says %q", note)
 	}

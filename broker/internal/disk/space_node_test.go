@@ -44,7 +44,7 @@ func TestReserveHalfMade(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := StartNode(t, dir)
-		Until(t, "the reserve is whole", func() bool {
+		Eventually(t, "the reserve is whole", func() bool {
 			size, _ := n.Disk.Data.Fs.Size(disk.ReserveFile)
 			return size == min(disk.ReserveBytes, n.Disk.State().Floor/2)
 		})
@@ -61,14 +61,14 @@ func TestReserve(t *testing.T) {
 		s, _ := n.Disk.Data.Fs.Size(disk.ReserveFile)
 		return s
 	}
-	Until(t, "the reserve is made", func() bool { return size() > 0 })
+	Eventually(t, "the reserve is made", func() bool { return size() > 0 })
 	cfg := *n.Config()
 	cfg.MinFree = -1 // nothing has to stay free, so the reserve is not made again
 	n.Configure(cfg)
 	if free := n.Disk.State().Free; free < size() {
 		t.Fatalf("%d bytes are free", free)
 	}
-	Until(t, "nothing is kept free", func() bool { return n.Disk.State().Floor == 0 })
+	Eventually(t, "nothing is kept free", func() bool { return n.Disk.State().Floor == 0 })
 	if size() == 0 {
 		t.Error("the node has removed the reserve although the disk is not full")
 	}

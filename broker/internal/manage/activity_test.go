@@ -18,7 +18,7 @@ func TestActivity(t *testing.T) {
 	p := Connect(t, nodes[0])
 	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1})
 	at := int(nodes[0].Catalog.State().Stream("orders").Partitions[0].Nodes[0] - 1)
-	Until(t, "both nodes know the stream, and it has a leader", func() bool {
+	Eventually(t, "both nodes know the stream, and it has a leader", func() bool {
 		part, err := nodes[at].Replicas.Find(st.ID, 0)
 		return err == nil && part.Raft.IsLeader() && nodes[1].Catalog.State().Stream("orders") != nil
 	})
@@ -26,7 +26,7 @@ func TestActivity(t *testing.T) {
 	a := Administer(t, nodes[1-at])
 	await := func(what string, ok func(*adminv1.StreamActivity) bool) (got *adminv1.GetActivityResponse) {
 		t.Helper()
-		Until(t, what, func() bool {
+		Eventually(t, what, func() bool {
 			var err error
 			if got, err = adminv1.NewClusterServiceClient(a.Conn).GetActivity(a.Ctx, &adminv1.GetActivityRequest{}); err != nil {
 				t.Fatal(err)

@@ -245,7 +245,7 @@ func TestAdminPurge(t *testing.T) {
 	if _, err := a.PurgeStream(a.Ctx, &adminv1.PurgeStreamRequest{Id: st.Id}); err != nil {
 		t.Fatal(err)
 	}
-	Until(t, "the records of a purged stream are gone", func() bool { return !n.Disk.Data.Exists(disk.PartitionDir(group)) })
+	Eventually(t, "the records of a purged stream are gone", func() bool { return !n.Disk.Data.Exists(disk.PartitionDir(group)) })
 	_, err = a.UndeleteStream(a.Ctx, &adminv1.UndeleteStreamRequest{Id: st.Id})
 	a.Refused(err, codes.NotFound, "UNKNOWN_STREAM")
 }
@@ -366,7 +366,7 @@ func TestAdminReplayStartsTheStream(t *testing.T) {
 	}
 
 	a.Delete("first")
-	Until(t, "the deleted stream is taken out", func() bool { return len(n.Replicas.Partitions.All()) == 1 })
+	Eventually(t, "the deleted stream is taken out", func() bool { return len(n.Replicas.Partitions.All()) == 1 })
 	unlock, err := n.Replicas.Partitions.Lock(a.Ctx, n.Catalog.State().DeletedStreams("first")[0].ID) // held while the partitions are being closed
 	if err != nil {
 		t.Fatal(err)

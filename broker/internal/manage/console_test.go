@@ -236,7 +236,7 @@ func TestConsolePulses(t *testing.T) {
 	b := Browse(t, nodes[0])
 	got := ""
 	defer func() { t.Log(got) }()
-	Until(t, "the pulses of both nodes", func() bool {
+	Eventually(t, "the pulses of both nodes", func() bool {
 		b.Do(http.MethodPost, "/console/api/Produce", publishOne) // each time, as a new leader does not count the records of the last one
 		nodes[1].Manager.Foretold().Store(&adminv1.Forecast{Stored: &adminv1.RateForecast{Mean: []float64{1}},
 			Disk: &adminv1.DiskForecast{Stream: "orders", FullTime: manage.After(time.Now(), time.Hour)}})
@@ -276,7 +276,7 @@ func TestConsoleHistory(t *testing.T) {
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 1})
 	leader := LeaderOf(t, nodes, st)
 	b := Browse(t, nodes[2-leader.Identity.Node])
-	Until(t, "the leader has a consumer", func() bool {
+	Eventually(t, "the leader has a consumer", func() bool {
 		config := Positions("orders.>")
 		return consume.Of(ReplicaOn(t, leader, st)).Command(func(c *consumers.Commands) { c.Configure("mail", 0, &config) }) == nil
 	})
@@ -292,7 +292,7 @@ func TestConsoleHistory(t *testing.T) {
 		}
 		return point
 	}
-	Until(t, "the past of both nodes, the stream and the consumer", func() bool { // a node may be too slow for one call
+	Eventually(t, "the past of both nodes, the stream and the consumer", func() bool { // a node may be too slow for one call
 		b.Do(http.MethodPost, "/console/api/Produce", publishOne)
 		leader.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "mail", Records: 1234}})
 		for _, n := range nodes {

@@ -58,7 +58,7 @@ func startOrders(t *testing.T, keep wire.Retention) (*node.Node, *replica.Partit
 	p := Connect(t, n)
 	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1, Retention: keep})
 	p.Fill(st, 0, Values("orders.a", 1000, "%0100d"))
-	Until(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
 	return n, ReplicaOn(t, n, n.Catalog.State().Stream("orders"))
 }
 
@@ -113,7 +113,7 @@ func TestForecastAfterFiveMinutes(t *testing.T) {
 			!d.EarlyTime.AsTime().Before(d.FullTime.AsTime()) || d.AlarmTime != nil || len(got.Stored.Past) != 1 {
 			t.Errorf("after five minutes, from %v: %v", offset, got)
 		}
-		Until(t, "the forecast of the consumer", func() bool { // the node may count the backlogs itself meanwhile
+		Eventually(t, "the forecast of the consumer", func() bool { // the node may count the backlogs itself meanwhile
 			n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "stopped", Records: 1000, Oldest: f.now.Add(7*time.Minute - 24*time.Hour).UnixMilli()}})
 			got = f.pass(1, part, rate)
 			return len(got.Consumers) == 1 && got.Consumers[0].LosesTime.AsTime().Sub(f.now) < time.Hour
@@ -186,7 +186,7 @@ func TestForecastWithoutFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = StartNode(t, dir, func(c *base.Config) { c.Logger = zaptest.NewLogger(t) })
-	Until(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
 	now := halfHour()
 	forecasts := n.Manager.OpenForecasts(now)
 	f := &forecaster{n, now, forecasts.Look}
@@ -203,7 +203,7 @@ func TestForecastOfConsumers(t *testing.T) {
 	teach(t, n, "streams", now, map[string]float64{manage.StoredSeries: 1000, manage.StreamSeries(id): 1000}) // bytes, about 8 records
 	teach(t, n, "consumers", now, map[string]float64{manage.ConsumerSeries(id, "fast"): 100, manage.ConsumerSeries(id, "stopped"): 0})
 	f, old := n.Manager.OpenForecasts(now), now.Add(-10*time.Hour).UnixMilli()
-	Until(t, "the forecasts of the consumers", func() bool { // the node may count the backlogs itself meanwhile
+	Eventually(t, "the forecasts of the consumers", func() bool { // the node may count the backlogs itself meanwhile
 		n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "fast", Records: 360_000, Oldest: old}, {Stream: "orders", Consumer: "stopped", Records: 360_000, Oldest: old},
 			{Stream: "orders", Consumer: "keeps up", Records: 3, Oldest: now.UnixMilli()}})
 		f.Update(now)

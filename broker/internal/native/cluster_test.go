@@ -55,7 +55,7 @@ func TestFetchOfDeletedIsAnswered(t *testing.T) {
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: info.ID, Number: 0}]
 	p.Send((&wire.DeleteStream{Name: "s"}).AppendTo(nil, p.Next()))
 	p.Recv(wire.OpOK)
-	Until(t, "it is closed", func() bool { return n.Replicas.Partitions.All()[replica.Key{Stream: info.ID, Number: 0}] == nil })
+	Eventually(t, "it is closed", func() bool { return n.Replicas.Partitions.All()[replica.Key{Stream: info.ID, Number: 0}] == nil })
 	n.Server.EachLoopWait(func(*native.Loop) {}) // after this the loops have forgotten the stream
 	corr := p.Next()
 	n.Server.EachLoop(func(l *native.Loop) {

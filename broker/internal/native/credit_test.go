@@ -114,7 +114,7 @@ func TestWithheldCreditStopsNobody(t *testing.T) {
 		takes(n, 4*native.ReadAhead)
 		q.Subscribe(wire.Subscribe{Filter: "cold", Start: wire.Start{From: wire.FromFirst}, Credit: replica.ChunkBytes + 44<<10})
 		q.Recv(wire.OpRecords) // exceeds the credit, so the record that was read meanwhile has to wait
-		Until(t, "all that is read has arrived", func() bool {
+		Eventually(t, "all that is read has arrived", func() bool {
 			var coming atomic.Int64
 			onSession(n, func(s *native.Session) { coming.Add(s.Held() + int64(s.Backlog())) })
 			return coming.Load() == 0
@@ -197,7 +197,7 @@ func TestParkedOnABusyLoop(t *testing.T) {
 	const others = 1 << 40 // bytes that other clients have not taken
 	n.Outbound.Add(others)
 	corr := q.Subscribe(wire.Subscribe{Filter: "a", Start: wire.Start{From: wire.FromFirst}})
-	Until(t, "it is parked", func() bool {
+	Eventually(t, "it is parked", func() bool {
 		var parked atomic.Bool
 		n.Server.EachLoopWait(func(l *native.Loop) {
 			for s := range l.Sessions() {
@@ -296,7 +296,7 @@ func TestStarvedOfDeletedStreams(t *testing.T) {
 		if i == 0 {
 			q.Recv(wire.OpRecords) // it uses up the credit
 		}
-		Until(t, "it waits for credit", func() (waits bool) {
+		Eventually(t, "it waits for credit", func() (waits bool) {
 			onSession(n, func(s *native.Session) {
 				if sub, ok := s.Conversations()[sub].(*native.Subscription); ok {
 					waits = len(sub.Waiting()) == 1

@@ -73,8 +73,8 @@ func TestSlowConsumer(t *testing.T) {
 			frugal.Recv(wire.OpRecords) // the first RECORDS exceeds its credit; unread, it would make this client slow too
 		}
 	}
-	Until(t, "the slow one closed", func() bool { return n.Closures[base.ClosedConsumer].Load() == 1 })
-	Until(t, "its bytes given back", func() bool { return n.Outbound.Load() < 1<<20 })
+	Eventually(t, "the slow one closed", func() bool { return n.Closures[base.ClosedConsumer].Load() == 1 })
+	Eventually(t, "its bytes given back", func() bool { return n.Outbound.Load() < 1<<20 })
 	Alive(t, producer)
 	Alive(t, frugal)
 }
@@ -149,7 +149,7 @@ func TestPanicIsContained(t *testing.T) {
 		t.Error("nothing panicked")
 	}
 	neighbour.Fill(st, 0, Values("fine", 3, "%d"))
-	Until(t, "everything counted down", func() bool { return n.Connections.Load() == 1 })
+	Eventually(t, "everything counted down", func() bool { return n.Connections.Load() == 1 })
 }
 
 type discard struct{}
@@ -191,7 +191,7 @@ func TestOneClosureOneReason(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	p := Connect(t, n)
 	p.Send(wire.AppendPublish(nil, 1, make([]byte, 100<<10))[:50<<10])
-	Until(t, "half a frame waits", func() bool { return n.Inbound.Load() == 50<<10 })
+	Eventually(t, "half a frame waits", func() bool { return n.Inbound.Load() == 50<<10 })
 	n.Server.EachLoopWait(func(l *native.Loop) {
 		for s := range l.Sessions() {
 			s.TimeOut(base.ClosedFrame, "too slow")

@@ -57,7 +57,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	if _, err := a.PurgeStream(a.Ctx, &adminv1.PurgeStreamRequest{Id: gone.Id}); err != nil {
 		t.Fatal(err)
 	}
-	Until(t, "nothing is remembered of a purged stream", func() bool {
+	Eventually(t, "nothing is remembered of a purged stream", func() bool {
 		var left atomic.Int64
 		onSession(n, func(s *native.Session) { left.Add(int64(s.Remembered())) })
 		return left.Load() == 0
@@ -65,7 +65,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	for _, p := range []*WireClient{first, next, p, late} {
 		p.Conn.Close()
 	}
-	Until(t, "nothing of it is left", func() bool { return n.Memory.State.Used() == 0 })
+	Eventually(t, "nothing of it is left", func() bool { return n.Memory.State.Used() == 0 })
 }
 
 // grown returns the only partition, its stream, and the stream as it would be with another subject.
@@ -109,7 +109,7 @@ func TestNarrowKeepsTheStart(t *testing.T) {
 		}
 		s.Narrow([]*replica.Partition{part}, st) // before the reader's answer, which comes to this loop
 	})
-	Until(t, "located", func() (located bool) {
+	Eventually(t, "located", func() (located bool) {
 		onSession(n, func(s *native.Session) {
 			c := s.Conversations()[corr].(*native.Subscription).Cursors()[key]
 			if located = c.Located(); located && c.Next() != 2 {

@@ -20,7 +20,7 @@ func TestInboundReserve(t *testing.T) {
 	})
 	holds := func(what string, reserved int) {
 		t.Helper()
-		Until(t, what, func() bool { return n.Inbound.Load() == limit && n.InboundReserve.Load() == int64(reserved) })
+		Eventually(t, what, func() bool { return n.Inbound.Load() == limit && n.InboundReserve.Load() == int64(reserved) })
 	}
 	stalled := []*WireClient{Connect(t, n), Connect(t, n)}
 	for _, p := range stalled {
@@ -63,8 +63,8 @@ func TestInboundReserve(t *testing.T) {
 	for _, p := range stalled {
 		p.Conn.Close()
 	}
-	Until(t, "the budget is free", func() bool { return n.Inbound.Load() == 0 })
+	Eventually(t, "the budget is free", func() bool { return n.Inbound.Load() == 0 })
 	onSession(n, func(s *native.Session) { s.CheckDeadlines(time.Now().Add(time.Hour / 4)) })
 	fourth.RecvError(wire.CodeIdle)
-	Until(t, "the reserve is free", func() bool { return n.InboundReserve.Load() == 0 })
+	Eventually(t, "the reserve is free", func() bool { return n.InboundReserve.Load() == 0 })
 }

@@ -291,7 +291,7 @@ func TestDeletedPartitionsAreLetGo(t *testing.T) {
 	runtime.AddCleanup(part.Raft, func(c chan struct{}) { close(c) }, collected)
 	p.Send((&wire.DeleteStream{Name: "a", Purge: true}).AppendTo(nil, p.Next()))
 	p.Recv(wire.OpOK)
-	Until(t, "nothing refers to the partition", func() bool {
+	Eventually(t, "nothing refers to the partition", func() bool {
 		runtime.GC()
 		select {
 		case <-collected:

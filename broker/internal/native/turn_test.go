@@ -262,7 +262,7 @@ func TestTurnsLeaveInboundMemory(t *testing.T) {
 		pings := bytes.Repeat(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0), 2)
 		onSession(n, func(s *native.Session) { *s.Need() = 1 << 20 }) // what arrives waits
 		p.Send(pings)
-		Until(t, "the frames have arrived", func() bool { return n.Inbound.Load() == int64(len(pings)) })
+		Eventually(t, "the frames have arrived", func() bool { return n.Inbound.Load() == int64(len(pings)) })
 		onSession(n, func(s *native.Session) {
 			defer n.Inbound.Add(-x.othersHold)
 			n.Inbound.Add(x.othersHold)
@@ -287,7 +287,7 @@ func TestLateTurn(t *testing.T) {
 	}
 	onSession(n, func(s *native.Session) { *s.Need() = 1 << 20 }) // what arrives waits
 	p.Send(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0))
-	Until(t, "the frame has arrived", func() bool { return waiting() > 0 })
+	Eventually(t, "the frame has arrived", func() bool { return waiting() > 0 })
 	onSession(n, func(s *native.Session) {
 		*s.Need(), *s.Costly() = 1, true
 		*s.Loop().Began() = time.Now().Add(-2 * native.Turn)
@@ -303,7 +303,7 @@ func pile(p *WireClient, n *node.Node, flood []byte) {
 	p.T.Helper()
 	onSession(n, func(s *native.Session) { *s.Need() = len(flood) + 1 })
 	p.Send(flood)
-	Until(p.T, "it has arrived", func() (all bool) {
+	Eventually(p.T, "it has arrived", func() (all bool) {
 		onSession(n, func(s *native.Session) { all = s.Conn().InboundBuffered() == len(flood) })
 		return all
 	})
@@ -398,7 +398,7 @@ func TestUnfinishedFramesEndNobodyElse(t *testing.T) {
 	for range 3 {
 		Connect(t, n).Send(big[:len(big)-1])
 	}
-	Until(t, "they have arrived", func() bool { return n.Inbound.Load() > n.Config().InboundMemory/2 })
+	Eventually(t, "they have arrived", func() bool { return n.Inbound.Load() > n.Config().InboundMemory/2 })
 	p := Connect(t, n)
 	const count = 5_000
 	go func() { _, _ = p.Conn.Write(requests(count)) }()
@@ -477,7 +477,7 @@ func TestManyConversationsEnd(t *testing.T) {
 		t.Fatalf("%d subscriptions", got)
 	}
 	_ = p.Conn.Close()
-	Until(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.Memory.State.Used() == 0 })
+	Eventually(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.Memory.State.Used() == 0 })
 }
 
 // Functions that yield are called in order, and each once.

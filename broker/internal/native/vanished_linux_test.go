@@ -40,7 +40,7 @@ func TestVanishedClients(t *testing.T) {
 	vanish(t, reader)
 	vanish(t, idle)
 	producer.Fill(st, 0, Values("gone", 3, "%d"))
-	Until(t, "both known to be gone", func() bool { return n.Connections.Load() == 1 })
+	Eventually(t, "both known to be gone", func() bool { return n.Connections.Load() == 1 })
 	if n.Closures[base.ClosedVanished].Load() != 1 {
 		t.Error("the reader's end was not counted")
 	}

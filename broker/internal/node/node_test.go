@@ -152,7 +152,7 @@ func TestStopBesideReconnects(t *testing.T) {
 			}
 		})
 	}
-	Until(t, "they connect", func() bool { return n.Connections.Load() > 1 })
+	Eventually(t, "they connect", func() bool { return n.Connections.Load() > 1 })
 	StopNode(t, n)
 	close(done)
 	clients.Wait()
@@ -228,7 +228,7 @@ func TestOlderCatalog(t *testing.T) {
 	}
 	p.Send((&wire.DeleteStream{Name: "y", Purge: true}).AppendTo(nil, p.Next()))
 	p.Recv(wire.OpOK)
-	Until(t, "the new stream is removed", func() bool { return len(n.Catalog.State().Purged) == 0 })
+	Eventually(t, "the new stream is removed", func() bool { return len(n.Catalog.State().Purged) == 0 })
 	if !n.Disk.Data.Exists(disk.PartitionDir(lost)) {
 		t.Error("deleting another stream has removed the data of the one that the catalog has forgotten")
 	}

@@ -1,12 +1,12 @@
 package nodetest
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
 )
@@ -74,13 +74,11 @@ func (b *Browser) Call(name, request string, want int) string {
 // AwaitHTTP asks until the answer has the code and contains the text.
 func AwaitHTTP(t *testing.T, n *node.Node, path string, code int, want string) {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); ; {
+	var last strings.Builder
+	Eventually(t, &last, func() bool {
 		got, body := ask(t, n, path)
-		if got == code && strings.Contains(body, want) {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %d %q, want %d with %q", path, got, body, code, want)
-		}
-	}
+		last.Reset()
+		fmt.Fprintf(&last, "%s: %d %q, want %d with %q", path, got, body, code, want)
+		return got == code && strings.Contains(body, want)
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -75,21 +74,19 @@ func scrape(t testing.TB, n *node.Node) Figures {
 // metric does not exist.
 func Expect(t testing.TB, n *node.Node, want Figures) Figures {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); ; {
-		got := scrape(t, n)
-		wrong := ""
+	var got Figures
+	var wrong strings.Builder
+	Eventually(t, &wrong, func() bool {
+		got = scrape(t, n)
+		wrong.Reset()
 		for key, v := range want {
 			if g, ok := got[key]; ok != !math.IsNaN(v) || ok && g != v {
-				wrong += fmt.Sprintf("\n%s is %v (there: %v), want %v", key, g, ok, v)
+				fmt.Fprintf(&wrong, "\n%s is %v (there: %v), want %v", key, g, ok, v)
 			}
 		}
-		if wrong == "" {
-			return got
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(wrong)
-		}
-	}
+		return wrong.Len() == 0
+	})
+	return got
 }
 
 // MustRead returns the next frame, whatever it is.

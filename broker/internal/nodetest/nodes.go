@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/testenv"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -43,8 +44,9 @@ func InCluster(other *node.Node) func(*base.Config) {
 	}
 }
 
-// Eventually waits for something that the nodes do by themselves.
-func Eventually(t testing.TB, what string, done func() bool) {
+// Eventually waits for something that the nodes do by themselves. If it does not happen, the test fails and prints what:
+// a string, or a fmt.Stringer that tells what done saw last.
+func Eventually(t testing.TB, what any, done func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
@@ -115,6 +117,7 @@ func Main(m *testing.M) {
 	if *verbose {
 		logLevel = zapcore.DebugLevel
 	}
+	testenv.Clear()
 	runTests(func() int { return runWithoutLeaks(m) })
 }
 

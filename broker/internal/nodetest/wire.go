@@ -17,18 +17,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Until waits until a condition holds.
-func Until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(2 * Patience); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("this does not come: %s", what)
-		}
-	}
-}
-
 // Alive checks that the node answers the peer.
 func Alive(t *testing.T, p *WireClient) {
 	t.Helper()

@@ -54,7 +54,7 @@ func TestRefusedClientsAreTold(t *testing.T) {
 func TestRefusedClientsDoNotHoldStop(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MaxConnections = 1 })
 	Connect(t, n).Conn.Close()
-	Until(t, "nobody is connected", func() bool { return n.Connections.Load() == 0 })
+	Eventually(t, "nobody is connected", func() bool { return n.Connections.Load() == 0 })
 	Connect(t, n)
 	p := Dial(t, n)
 	p.RecvError(wire.CodeOverloaded)

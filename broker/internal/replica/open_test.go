@@ -82,7 +82,7 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 		t.Fatalf("the node was not stopped before the purge: %v, %v", entries, err)
 	}
 	n = StartNode(t, dir)
-	Until(t, "what was purged is removed", func() bool { return !left(n) && len(n.Catalog.State().Purged) == 0 })
+	Eventually(t, "what was purged is removed", func() bool { return !left(n) && len(n.Catalog.State().Purged) == 0 })
 }
 
 // A stream of many partitions starts, and later is stopped and purged. Meanwhile other streams are created, and clients publish to them:
@@ -111,7 +111,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 		p.Acks(corr, 0, 3)
 		p.Send((&wire.DeleteStream{Name: subject, Purge: true}).AppendTo(nil, p.Next()))
 		p.Recv(wire.OpOK)
-		Until(t, "the neighbour's purged stream is gone", func() bool { return !n.Disk.Data.Exists(disk.PartitionDir(group)) })
+		Eventually(t, "the neighbour's purged stream is gone", func() bool { return !n.Disk.Data.Exists(disk.PartitionDir(group)) })
 	}
 
 	open := g.Shut()
@@ -143,7 +143,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 		t.Error("the large stream was not stopping meanwhile")
 	}
 	open()
-	Until(t, "every partition of the large stream is removed", func() bool {
+	Eventually(t, "every partition of the large stream is removed", func() bool {
 		return !slices.ContainsFunc(many.Partitions, func(part cluster.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
 	})
 	n.Replicas.Partitions.Mu().Lock()

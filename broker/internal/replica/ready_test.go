@@ -24,7 +24,7 @@ func TestNotReady(t *testing.T) {
 	}
 	n.Replicas.Partitions.Set().Store(&without)
 	n.Requests.Go(n.Replicas.StartMissing)
-	Until(t, "the keeper tries to start the partition", func() bool {
+	Eventually(t, "the keeper tries to start the partition", func() bool {
 		n.Replicas.Partitions.Mu().Lock()
 		defer n.Replicas.Partitions.Mu().Unlock()
 		return n.Replicas.Partitions.Locks()[st.ID].Users() > 1

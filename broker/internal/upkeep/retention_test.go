@@ -21,7 +21,7 @@ func TestRetentionFollowsSegments(t *testing.T) {
 	corr, _ := p.Open(st, wire.Open{})
 	value := strings.Repeat("x", 100_000)
 	published := uint64(0)
-	Until(t, "the first records go", func() bool {
+	Eventually(t, "the first records go", func() bool {
 		for range 10 {
 			p.Send(wire.AppendPublish(nil, corr, Batch(t, published, Message{Subject: "a", Key: "", Value: value})))
 			p.Acks(corr, published, published+1)
@@ -45,15 +45,10 @@ func TestQuietStreamsExpire(t *testing.T) {
 	st := p.Create(wire.CreateStream{Name: "a", Retention: wire.Retention{MaxAge: time.Hour}})
 	p.Fill(st, 0, Values("a", 5, "old%d"))
 	now.Add(2 * time.Hour.Milliseconds())
-	for deadline := time.Now().Add(Patience); ; {
+	Eventually(t, "the log starts at offset 5", func() bool {
 		h, _ := p.Fetch(wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20, Start: wire.Start{From: wire.FromFirst}})
-		if h.LogStart == 5 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("log start %d, want 5", h.LogStart)
-		}
-	}
+		return h.LogStart == 5
+	})
 	p.Fill(st, 0, Values("a", 1, "new%d"))
 	if _, got := p.Fetch(wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20}); len(got) != 1 || got[0].Offset != 5 {
 		t.Errorf("%+v", got)
