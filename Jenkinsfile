@@ -16,6 +16,7 @@ pipeline {
         stage('Test') {
             steps {
                 sh '.ci/run'
+                sh 'make test-system'
             }
         }
         stage('Package') {

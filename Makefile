@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -26,12 +26,14 @@ $(BIN): $(SOURCES)
 demo: build ## publish a text, kill the node, read everything back [NODES=3] [FILE=path] [KEEP=1]
 	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
-test: lint unit ## run the tests that need only Go and make, as any user: lint, unit, nats, kafka
-	$(MAKE) --no-print-directory --jobs 2 --output-sync nats kafka # these mostly wait
+test: lint ## run the tests that need only Go and make, as any user: lint, unit, nats, kafka
+	$(MAKE) --no-print-directory --jobs 2 unit nats kafka # nats and kafka mostly wait
 
-test-system: tools ## run the tests that need root or other programs: deploy-check, faults, race, smoke, nats-js, kafka-others
-	$(MAKE) --no-print-directory faults race-packages TAGS=faults
-	$(MAKE) --no-print-directory --jobs 4 --output-sync race-nodes smoke deploy-check kafka-others nats-js # deploy-check compiles while the others wait
+test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-planted, others
+	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-planted others
+
+others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js
+	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js # deploy-check compiles while the others wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
@@ -41,18 +43,25 @@ tools: ## install the programs that test-system needs; needs root
 SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/native ./broker/internal/replica
 SLOW += ./broker/internal/gateway ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
-unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
+unit: build ## run the Go tests without a build tag, which include the short end-to-end tests
 	$(GOTEST) -vet=off -p 4 -timeout 20m ./test $(SLOW) ./...
 	cd bench/peers && $(GO) test -vet=off ./...
 
-# The tests in files with one of these tags. unit runs the others.
-SYSTEM_TAGS  := faults,python
-SYSTEM_TESTS  = $(shell grep -rlE --include='*_test.go' '^//go:build .*(faults|python)' test proto | xargs sed -nE 's/^func (Test[A-Za-z0-9]+).*/\1/p' | paste -sd '|' -)
+SYSTEM_TAGS := faults,python,long
 
-# Meanwhile the compiler prepares race with the lowest priority.
+# tagged returns a pattern for the tests in the directories $(2) whose files have a build tag that matches $(1).
+tagged = ^($(shell grep -rlE --include='*_test.go' '^//go:build .*($(1))' $(2) | xargs sed -nE 's/^func (Test[A-Za-z0-9]+).*/\1/p' | paste -sd '|' -))$$
+
+LONG = $(sort $(dir $(shell grep -rlE --include='*_test.go' '^//go:build .*long' .)))
+
+long: build ## run the long end-to-end tests, and those that enumerate crashes
+	$(GOTEST) -vet=off -tags long -timeout 30m -run '$(call tagged,long,$(LONG))' $(LONG)
+
 faults: build ## run the tests that cut networks and the power of disks, and the examples in Python; needs root
-	nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT; \
-	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '^($(SYSTEM_TESTS))$$' ./test ./proto/wire
+	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '$(call tagged,faults|python,test proto)' ./test ./proto/wire
+
+faults-core: ## run one test each of kills, power cuts and network partitions in a real cluster; needs root
+	TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4 $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test
 
 sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=n] [SEED=s] [RUN=regexp] [PKG=regexp] [REPLAY=1] [ARGS=flags]
 	@$(GO) run ./broker/internal/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
@@ -63,16 +72,23 @@ sim-planted: ## check that the simulator finds three planted faults
 
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
-# With TAGS=faults, it also runs the tests of these packages that need root. The table of the doors runs alone: its ten nodes share one
-# process, and under the race detector they lose their leaders when that gets too little processor time.
-# A test file has the constraint !race if its tests run on one goroutine, enumerate damage, or check only what commands print: unit runs them.
+# The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
+CONCURRENT := ./raft $(addprefix ./broker/internal/,native consume engine gateway kafka node upkeep peer httpapi port replica placement)
+CONCURRENT += ./cluster ./client/go ./storage ./broker/nats/...
+
+race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
+	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)
+
+# With TAGS=faults, it also runs the tests that need root, and those with the constraint "sim || faults" in real time. The table of the doors
+# runs alone: its ten nodes share one process, and under the race detector they lose their leaders when that gets too little processor time.
+# A test file has the constraint !race if its tests run on one goroutine, enumerate damage, or check only what commands print: unit or long runs them.
 # The other tests wait more, so more packages run at once than in unit.
 race-packages:
-	$(GOTEST) -vet=off -race -tags "$(TAGS)" -timeout 20m ./broker/internal/doors
+	$(GOTEST) -vet=off -race -tags faults -timeout 20m ./broker/internal/doors
 	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 20m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /doors)
 
 race-nodes:
-	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
+	$(GOTEST) -vet=off -race -tags long -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
 
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }

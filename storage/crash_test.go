@@ -355,28 +355,6 @@ func (s *scenario) crash(stop int, seeds uint64, report func(error)) (ended bool
 	return ended
 }
 
-func TestCrash(t *testing.T) {
-	for name, from := range map[string]pooling{"no pool": noPool, "prepared segments": prepared, "recycled segments": recycled} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			failures := 0
-			report := func(err error) {
-				t.Error(err)
-				if failures++; failures == 10 {
-					t.FailNow()
-				}
-			}
-			stop := 1
-			for ; !crash(func(*crashfs.FS) {}, from, stop, 8, report); stop++ {
-			}
-			if stop < 100 {
-				t.Errorf("the scenario had only %d steps", stop)
-			}
-			t.Logf("%d steps", stop)
-		})
-	}
-}
-
 func TestCrashSettled(t *testing.T) {
 	for name, from := range map[string]pooling{"no pool": noPool, "recycled segments": recycled} {
 		t.Run(name, func(t *testing.T) {

@@ -1,7 +1,8 @@
+//go:build long
+
 package test
 
 import (
-	"encoding/json"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -41,27 +42,6 @@ func TestClusterReshape(t *testing.T) {
 	r.Tidewire("cluster", "status", "--wait", "2m")
 	v := r.finish()
 	report(t, "three nodes become five, one is drained, one replaced, and five become three", r.journal, "%d records acknowledged, 0 lost", v.Acked)
-}
-
-// member is a node as `cluster status` shows it.
-type member struct {
-	ID         uint64 `json:"id"`
-	Address    string `json:"address"`
-	Role       string `json:"role"`
-	Leads      int    `json:"leads"`
-	Partitions int    `json:"partitions"`
-	Drained    bool   `json:"drained"`
-	Slow       bool   `json:"slow"`
-}
-
-// nodes returns the nodes of the cluster, ordered by number.
-func (r *testCluster) nodes() []member {
-	r.t.Helper()
-	var now struct{ Nodes []member }
-	if err := json.Unmarshal([]byte(r.Tidewire("cluster", "status", "-o", "json")), &now); err != nil {
-		r.t.Fatal(err)
-	}
-	return now.Nodes
 }
 
 // at returns the server with that address.

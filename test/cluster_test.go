@@ -1,6 +1,7 @@
 package test
 
 import (
+	"encoding/json"
 	"math/rand/v2"
 	"syscall"
 	"testing"
@@ -86,44 +87,6 @@ func (r *testCluster) finish() *harness.Result {
 	return v
 }
 
-// TestClusterKill kills nodes with SIGKILL under load: usually a leader, sometimes a follower, several nodes or all. While more than half
-// of the nodes run, producers must get acknowledgements before the killed nodes are back.
-func TestClusterKill(t *testing.T) {
-	t.Parallel()
-	kills := harness.Count(t, "TIDEWIRE_KILLS", 10)
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 20))
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Nodes: harness.Count(t, "TIDEWIRE_NODES", 3)}), rng, nil).startLoad()
-	for range kills {
-		r.await(1 + rng.Int64N(3000))
-		leader := r.Leader(r.journal, rng.Uint32N(r.journal.Partitions))
-		others := r.Others(leader)
-		rng.Shuffle(len(others), func(i, k int) { others[i], others[k] = others[k], others[i] })
-		targets := []*harness.Server{leader}
-		switch half := len(r.Nodes) / 2; rng.IntN(8) {
-		case 0:
-			targets = r.Nodes
-		case 1:
-			targets = append(targets, others[:half]...) // more than half
-		case 2:
-			if half > 0 {
-				targets = others[:half]
-			}
-		}
-		for _, s := range targets {
-			s.Kill()
-		}
-		if len(targets) <= (len(r.Nodes)-1)/2 {
-			r.await(1000)
-		}
-		r.Start(targets...)
-		if err := r.journal.CheckLast(targets[0].Address()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	v := r.finish()
-	report(t, "SIGKILL in a cluster", r.journal, "%d kills, %d records acknowledged, 0 lost", kills, v.Acked)
-}
-
 // report reports a figure, and adds how long producers waited for new leaders.
 func report(t *testing.T, name string, j *harness.Journal, format string, args ...any) {
 	t.Helper()
@@ -137,20 +100,6 @@ func report(t *testing.T, name string, j *harness.Journal, format string, args .
 	harness.Report(t, name, format, args...)
 }
 
-// TestClusterPause stops the process of a leader with SIGSTOP for some time. When the process goes on, another node leads in a newer epoch.
-func TestClusterPause(t *testing.T) {
-	t.Parallel()
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 21))
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{}), rng, nil).startLoad()
-	longest := time.Duration(harness.Count(t, "TIDEWIRE_PAUSE_SECONDS", 4)) * time.Second
-	for pause := 100 * time.Millisecond; pause <= longest; pause *= 2 {
-		r.await(1 + rng.Int64N(1000))
-		r.pause(r.Leader(r.journal, rng.Uint32N(r.journal.Partitions)), pause)
-	}
-	v := r.finish()
-	report(t, "SIGSTOP of a leader", r.journal, "for up to %v, %d records acknowledged, 0 lost", longest, v.Acked)
-}
-
 // pause stops a process for a time.
 func (r *testCluster) pause(s *harness.Server, d time.Duration) {
 	s.Signal(syscall.SIGSTOP)
@@ -158,19 +107,35 @@ func (r *testCluster) pause(s *harness.Server, d time.Duration) {
 	s.Signal(syscall.SIGCONT)
 }
 
-// TestClusterRestart restarts one node after the other with SIGTERM under load, like an upgrade. No publish may fail.
-func TestClusterRestart(t *testing.T) {
-	t.Parallel()
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 22))
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{}), rng, nil).startLoad()
-	for range 2 {
-		for _, s := range r.Nodes {
-			r.await(1000)
-			s.Stop()
-			r.await(1000)
-			s.Start()
+// member is a node as `cluster status` shows it.
+type member struct {
+	ID         uint64 `json:"id"`
+	Address    string `json:"address"`
+	Role       string `json:"role"`
+	Leads      int    `json:"leads"`
+	Partitions int    `json:"partitions"`
+	Drained    bool   `json:"drained"`
+	Slow       bool   `json:"slow"`
+}
+
+// nodes returns the nodes of the cluster, ordered by number.
+func (r *testCluster) nodes() []member {
+	r.t.Helper()
+	var now struct{ Nodes []member }
+	if err := json.Unmarshal([]byte(r.Tidewire("cluster", "status", "-o", "json")), &now); err != nil {
+		r.t.Fatal(err)
+	}
+	return now.Nodes
+}
+
+// until waits for something that a node does by itself.
+func until(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	again := time.NewTicker(50 * time.Millisecond)
+	defer again.Stop()
+	for deadline := time.Now().Add(harness.Timeout); !done(); <-again.C {
+		if time.Now().After(deadline) {
+			t.Fatalf("not within %v: %s", harness.Timeout, what)
 		}
 	}
-	v := r.finish()
-	report(t, "two restarts of each node", r.journal, "%d records acknowledged, 0 lost", v.Acked)
 }

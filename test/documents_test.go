@@ -26,7 +26,7 @@ import (
 // before a block, the directory has that file. Some commands are special:
 //
 //   - make runs in the root of the module. make demo gets a short text, through the environment.
-//   - make test, test-system, bench, summary and profile are only checked with make -n, since they take long or run this test.
+//   - make test, test-system, sim, bench, summary and profile are only checked with make -n, since they take long or run this test.
 //   - tidewire dev and tidewire server run until the page ends, while the commands below them run.
 func TestDocuments(t *testing.T) {
 	t.Parallel()
@@ -89,7 +89,7 @@ func runPage(t *testing.T, root string, steps []step, text []byte) {
 		target, isMake := strings.CutPrefix(s.command, "make ")
 		target, _, _ = strings.Cut(target, " ")
 		switch {
-		case isMake && slices.Contains([]string{"test", "test-system", "bench", "summary", "profile"}, target):
+		case isMake && slices.Contains([]string{"test", "test-system", "sim", "bench", "summary", "profile"}, target):
 			run.Args[len(run.Args)-1], run.Dir = "make -n "+strings.TrimPrefix(s.command, "make "), root
 		case isMake:
 			run.Env, run.Dir = append(env, "FILE="+demo), root

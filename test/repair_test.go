@@ -1,3 +1,5 @@
+//go:build long
+
 package test
 
 import (
@@ -6,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidewire/tidewire/storage"
 	"github.com/tidewire/tidewire/test/harness"
@@ -57,18 +58,6 @@ func TestClusterRepair(t *testing.T) {
 	entries := r.compareLogs()
 	harness.Report(t, "damage on two of three nodes", "%d bytes changed: %d records could not be read, and were fetched again; %d records acknowledged, 0 lost; %d entries are the same on all nodes",
 		flips, lost, v.Acked, entries)
-}
-
-// until waits for something that a node does by itself.
-func until(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	again := time.NewTicker(50 * time.Millisecond)
-	defer again.Stop()
-	for deadline := time.Now().Add(harness.Timeout); !done(); <-again.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", harness.Timeout, what)
-		}
-	}
 }
 
 // sealedSegments returns the segments of partitions that a node no longer writes to. Only they have an index file.

@@ -24,7 +24,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2.0.2 # installs the programs that check deploy/
         with:
           init-shell: none
-      - run: .ci/run # make test as this user, then make test-system with sudo
+      - run: .ci/run
+      - run: sudo env "PATH=$PATH" make test-system
 
   deliver:
     needs: test

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the stages Package, Image and Deploy of the Jenkinsfile, with a registry on this machine and a real Kubernetes cluster (deploy/tools/kubernetes).
-# Then versions that do not start are rolled back, and an update waits while a pod is down. The stage Test, which is `.ci/run`, does not run.
+# Then versions that do not start are rolled back, and an update waits while a pod is down. The stage Test, which is `.ci/run` and `make test-system`, does not run.
 # Takes about 8 minutes, and needs root.
 set -euo pipefail
 cd "$(dirname "$0")"

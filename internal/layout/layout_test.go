@@ -124,7 +124,7 @@ func roomOf(path string) (room string, ok bool) {
 }
 
 func TestImports(t *testing.T) {
-	for _, p := range list(t, "-tags", "faults,python,nightly", "./...") {
+	for _, p := range list(t, "-tags", "faults,python,long,nightly", "./...") {
 		room, _ := roomOf(p.ImportPath)
 		if room == "" {
 			t.Errorf("%s belongs to no room: add it to rooms", p.ImportPath)

@@ -107,7 +107,7 @@ func run(o options) error {
 // tests returns the steps that are tests of ./test.
 func tests(o options) []step {
 	test := func(name, run string, env ...string) step {
-		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,python,nightly", "-run", run, "./test"}}
+		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,python,long,nightly", "-run", run, "./test"}}
 	}
 	return []step{
 		test("200 power cuts in a cluster", "^TestClusterPowerCut", "TIDEWIRE_POWER_CUTS=200"),
@@ -128,7 +128,7 @@ func tests(o options) []step {
 		test("10,000 partitions", "^TestManyPartitionsFewFiles$", "TIDEWIRE_PARTITIONS=10000", "TIDEWIRE_FILES=20000"),
 		test("idle", "^TestIdle$"),
 		test("hostile clients", "^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread|TestSmallCgroup)$"),
-		{name: "end to end under the race detector", args: []string{"go", "test", "-count=1", "-race", "-timeout", "1h",
+		{name: "end to end under the race detector", args: []string{"go", "test", "-count=1", "-race", "-tags", "long", "-timeout", "1h",
 			"-run", "^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion)$", "./test"}},
 	}
 }
