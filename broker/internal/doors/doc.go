@@ -8,4 +8,5 @@
 //	site_test.go      the clusters and their faults
 //
 // A cell is a test, such as TestBehaviours/cold/tiered_record/get/NATS/DIRECT.GET. The matrix in package access says who may make each request.
+// `make sim PKG=doors` runs the tests in virtual time, and `go test -tags faults` in real time.
 package doors

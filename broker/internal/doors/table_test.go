@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package doors_test
 
 import (
@@ -129,6 +131,9 @@ var table = []behaviour{
 }
 
 func TestBehaviours(t *testing.T) {
+	// turns limits the cells of all sites that work at the same time. Ten nodes share this process: on a busy machine,
+	// more cells would use up each other's patience, and keep the nodes from their heartbeats.
+	turns := make(chan struct{}, 4)
 	var all sync.WaitGroup // the clusters mostly wait, so they need no turns
 	defer all.Wait()
 	for name, start := range sites {
@@ -136,7 +141,7 @@ func TestBehaviours(t *testing.T) {
 			s := start(t)
 			for _, b := range table {
 				if b.site == name {
-					t.Run(b.name, func(t *testing.T) { b.run(t, s) })
+					t.Run(b.name, func(t *testing.T) { b.run(t, s, turns) })
 				}
 			}
 		}
@@ -144,12 +149,8 @@ func TestBehaviours(t *testing.T) {
 	}
 }
 
-// turns limits the cells of all sites that work at the same time. Ten nodes share this process: on a busy machine, more cells would
-// use up each other's patience, and keep the nodes from their heartbeats.
-var turns = make(chan struct{}, 4)
-
 // run runs the cells of the behaviour side by side, so that they share their waits.
-func (b behaviour) run(t *testing.T, s *site) {
+func (b behaviour) run(t *testing.T, s *site, turns chan struct{}) {
 	var running, preparing sync.WaitGroup
 	var struck sync.Once
 	preparing.Add(1)
