@@ -1,3 +1,5 @@
+//go:build sim
+
 package replica_test
 
 import (
@@ -239,7 +241,7 @@ func TestClientStaysWithLastNode(t *testing.T) {
 // Clients of the other nodes do not wait for a leader that is cut off, although their node has passed their requests on to it.
 func TestNATSPullEndsWithCutOffLeader(t *testing.T) {
 	t.Parallel()
-	sw, st, leader, followers := startSwitched(t, ServeNATS)
+	sw, _, leader, followers := startSwitched(t, ServeNATS)
 	c := ConnectNATS(t, followers[0], "", nil)
 	c.Expect("PONG")
 	var made NatsError
@@ -251,15 +253,8 @@ func TestNATSPullEndsWithCutOffLeader(t *testing.T) {
 	other := ConnectNATS(t, followers[0], "", nil)
 	other.Expect("PONG")
 	sw.Isolate(leader.Addr().String())
-	// A request waits four seconds for a leader. With slow disks the election takes longer, and the node then has to refuse.
-	inTime, p := make(chan bool, 1), ReplicaOn(t, followers[0], st)
-	late := time.AfterFunc(3700*time.Millisecond, func() {
-		now, _ := p.Raft.Leader()
-		inTime <- now != "" && now != leader.Self
-	})
-	defer late.Stop()
 	var info NatsInfo
-	if other.Ask("$JS.API.STREAM.INFO.s", "", &info); info.Error.Number != 0 && (info.Error.Number != 10008 || <-inTime) {
+	if other.Ask("$JS.API.STREAM.INFO.s", "", &info); info.Error.Number != 0 {
 		t.Errorf("a request that came just after the cut: %v", info.Error)
 	}
 	if _, text := c.Message(); !strings.HasPrefix(text, "NATS/1.0 409") {

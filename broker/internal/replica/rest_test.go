@@ -1,3 +1,5 @@
+//go:build sim
+
 package replica_test
 
 import (
