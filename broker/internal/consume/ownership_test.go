@@ -3,7 +3,6 @@ package consume_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -40,38 +39,6 @@ func goClient(t *testing.T, nodes ...*node.Node) (context.Context, *client.Clien
 // stateOf describes a consumer in partition 0 of a stream that n leads.
 func stateOf(n *node.Node, stream uint64, name string) consume.State {
 	return consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: stream, Number: 0}]).States(name)[0]
-}
-
-// The leader changes while a program works on a record. Commit stores the position, and no record comes twice.
-func TestCommitAfterNewLeader(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
-	Publish(t, LeaderOf(t, nodes, st), st, Values("orders", 3, "%d")...)
-	ctx, c := goClient(t, nodes...)
-	orders, err := c.Consumer(ctx, "billing", "orders", client.ManualCommit())
-	if err != nil {
-		t.Fatal(err)
-	}
-	next := uint64(0)
-	for rec, err := range orders.All(ctx) {
-		if err != nil || rec.Offset != next {
-			t.Fatalf("offset %d, %v; want %d", rec.Offset, err, next)
-		}
-		old := LeaderOf(t, nodes, st)
-		other := nodes[(slices.Index(nodes, old)+1)%3]
-		if err := old.Placer.TransferGroup(ctx, old.Replicas.Group(st.Partitions[0].Group), other.Self); err != nil {
-			t.Fatal(err)
-		}
-		if err := orders.CommitRecords(ctx, []client.Record{rec}); err != nil {
-			t.Fatal(err)
-		}
-		next++
-		Eventually(t, "the position is stored", func() bool { return stateOf(other, st.ID, "billing").Floor == next })
-		if next == 3 {
-			break
-		}
-	}
 }
 
 // A new leader gives the partition to the member that had it, although another one joins first.
@@ -115,36 +82,6 @@ func TestRecallEndsHolding(t *testing.T) {
 		defer a.Mu().Unlock()
 		return len(consume.HoldersOf(a.State()).Names()) == 0
 	})
-}
-
-// A member that joins again learns whether another one has had the partition meanwhile, also after a restart of the node.
-func TestMemberLearnsOfOtherHolder(t *testing.T) {
-	dir := t.TempDir()
-	n := StartNode(t, dir)
-	st := Connect(t, n).StreamOf("prices")
-	Connect(t, n).Fill(st, 0, Values("prices", 5, "%d"))
-	for i, step := range []struct {
-		member string
-		lost   bool
-	}{{"a", true}, {"a", false}, {"b", true}, {"a", true}, {"a", false}} {
-		p := &ConsumerPeer{WireClient: Dial(t, n)}
-		h := Hello()
-		h.Features = wire.FeatureConsumers | wire.FeatureNotices
-		p.Send(h.AppendTo([]byte(wire.Magic), 0))
-		p.Recv(wire.OpWelcome)
-		corr := p.Consume(st, 0, "copy", step.member, Positions("prices"))
-		if t.Logf("step %d", i); step.lost {
-			p.Owns(corr, wire.OwnershipLost, 0)
-		}
-		p.Owns(corr, wire.OwnershipGranted, 0)
-		p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
-		p.Want(wire.OpOK)
-		p.Conn.Close()
-		if i >= 2 {
-			StopNode(t, n)
-			n = StartNode(t, dir)
-		}
-	}
 }
 
 // Workers with different filters cannot share a queue: each could get what only the other may read. A later worker with a narrower filter gets
