@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package gateway_test
 
 import (
@@ -15,32 +17,6 @@ import (
 	"github.com/tidewire/tidewire/internal/nodeswitch"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-func readsDisk(c *base.Config) { c.HotMemory = 1 }
-
-// billing connects a NATS client to a node, and makes the consumer billing of the stream orders.
-func billing(t *testing.T, n *node.Node) *NatsClient {
-	t.Helper()
-	c := ConnectNATS(t, n, "", nil)
-	c.Expect("PONG")
-	var info NatsInfo
-	c.Ask("$JS.API.CONSUMER.DURABLE.CREATE.orders.billing", `{"stream_name":"orders","config":{"durable_name":"billing","ack_policy":"explicit","ack_wait":3600000000000}}`, &info)
-	if info.Error.Number != 0 {
-		t.Fatalf("%+v", info.Error)
-	}
-	return c
-}
-
-// get returns the data of a message of the stream orders, or the error.
-func get(c *NatsClient, request string) string {
-	c.T.Helper()
-	var got struct {
-		NatsError
-		Message struct{ Data []byte }
-	}
-	c.Ask("$JS.API.STREAM.MSG.GET.orders", request, &got)
-	return got.Error.Description + string(got.Message.Data)
-}
 
 // orders publishes five records, each in an entry of its own, and seals their segment.
 func orders(t *testing.T, nodes ...*node.Node) (*cluster.Stream, *node.Node) {

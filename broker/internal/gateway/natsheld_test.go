@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package gateway_test
 
 import (
@@ -20,54 +22,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// holder is a NATS client that uses the stream s, with the subjects s.>.
-type holder struct {
-	*NatsClient
-	t *testing.T
-}
-
-func holderAt(t *testing.T, n *node.Node) holder {
-	c := ConnectNATS(t, n, "", nil)
-	for c.Line() != "PONG" { // a node may announce the others first
-	}
-	return holder{c, t}
-}
-
-// try returns the description of the error with which a request is refused; empty if it is not.
-func (h holder) try(subject, body string) string {
-	var answer NatsError
-	h.Ask(subject, body, &answer)
-	return answer.Error.Description
-}
-
-func (h holder) do(subject, body string) {
-	h.t.Helper()
-	if refusal := h.try(subject, body); refusal != "" {
-		h.t.Fatalf("%s %.100s: %s", subject, body, refusal)
-	}
-}
-
-func (h holder) create(n *node.Node, settings string) *cluster.Stream {
-	h.t.Helper()
-	h.do("$JS.API.STREAM.CREATE.s", `{"name":"s","subjects":["s.>"],`+settings+`}`)
-	return n.Catalog.State().Stream("s")
-}
-
-func (h holder) holds(want uint64) {
-	h.t.Helper()
-	var info NatsInfo
-	if h.Ask("$JS.API.STREAM.INFO.s", "", &info); info.State.Messages != want {
-		h.t.Errorf("the stream holds %d messages, want %d; %s", info.State.Messages, want, info.Error.Description)
-	}
-}
-
-// restart stops a node that is alone, and starts it again.
-func restart(t *testing.T, n *node.Node, change ...func(*base.Config)) (*node.Node, holder) {
-	StopNode(t, n)
-	n = StartNode(t, n.Disk.Data.Dir, append(change, ServeNATS)...)
-	return n, holderAt(t, n)
-}
 
 func onDisk(n *node.Node, text string) (found bool) {
 	_ = filepath.WalkDir(n.Disk.Data.Dir, func(path string, _ fs.DirEntry, _ error) error {
