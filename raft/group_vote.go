@@ -6,6 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -19,16 +20,17 @@ const (
 
 // votes tracks the part of this replica in elections.
 type votes struct {
-	deciding atomic.Int32  // requests and writes in progress
-	asking   atomic.Int32  // this replica's own requests without an answer
-	term     atomic.Uint64 // of the last vote that was granted
-	until    atomic.Int64  // winnerWithin after that vote, in nanoseconds after Group.began
+	deciding atomic.Int32              // requests of other candidates in progress
+	asking   atomic.Int32              // this replica's own requests without an answer
+	storing  atomic.Pointer[time.Time] // when the write in progress began
+	term     atomic.Uint64             // of the last vote that was granted
+	until    atomic.Int64              // winnerWithin after that vote, in nanoseconds after Group.began
 }
 
 // Electing reports whether this replica is about to vote, or has just done so and has not heard from a leader since. A leader
 // may have been elected then, and a call of Campaign would depose it.
 func (g *Group) Electing() bool {
-	if g.votes.deciding.Load() > 0 {
+	if g.votes.deciding.Load() > 0 || g.votes.storing.Load() != nil {
 		return true
 	}
 	r := g.current()
@@ -37,12 +39,21 @@ func (g *Group) Electing() bool {
 
 // storeBallot runs and measures a write of the term or the vote.
 func (g *Group) storeBallot(write func() error) error {
-	g.votes.deciding.Add(1)
-	defer g.votes.deciding.Add(-1)
 	began := time.Now()
+	g.votes.storing.Store(&began)
+	defer g.votes.storing.Store(nil)
 	err := write()
 	g.voteTook(2 * time.Since(began)) // a vote needs both writes
 	return err
+}
+
+func init() {
+	raftstate.BallotWriteAge = func(group any) time.Duration {
+		if began := group.(*Group).votes.storing.Load(); began != nil {
+			return time.Since(*began)
+		}
+		return 0
+	}
 }
 
 // deliverVote gives a request for a vote to raft.

@@ -83,7 +83,6 @@ func (rs *Replicas) WatchContact() {
 		still, end := make(map[*raft.Group]lostContact), false
 		sameLinks := slices.Equal(up, upBefore)
 		upBefore = up
-		var termWriteAge time.Duration
 		for _, g := range rs.Groups() {
 			l, leader := lost[g], g.Leader()
 			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an idle node's garbage.
@@ -94,16 +93,12 @@ func (rs *Replicas) WatchContact() {
 			}
 			if l.contact != contactLeader {
 				still[g] = l
-				if leader == "" && g.IsLeader() { // it answers its publishers only after it has stored the new term
-					termWriteAge = max(termWriteAge, now.Sub(l.since))
-				}
 			}
 			is := l.cutOff(now) || g.RefusesRecords()
 			end = end || is && (!g.CutOff() || now.Sub(ended) >= endWaitsEvery)
 			g.SetCutOff(is)
 		}
 		lost = still
-		rs.termWriteAge.Store(int64(termWriteAge))
 		if rs.CutOff() != was {
 			rs.tellCutOff(!was)
 		}

@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"sync/atomic"
-
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -26,8 +24,6 @@ type Replicas struct {
 	Partitions  Set
 	Hooks       Hooks
 	damageFound chan struct{} // wakes RepairDamage
-
-	termWriteAge atomic.Int64 // nanoseconds for which a deposed leader has been storing the new term; see WatchContact
 }
 
 // New returns the Replicas of a node. It starts nothing.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -238,11 +239,15 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 	}
 }
 
-// WriteAge is how long the oldest write under way has been running.
+// WriteAge is how long the oldest write under way has been running. The write of a term or vote counts half,
+// because it needs two syncs.
 func (rs *Replicas) WriteAge() time.Duration {
-	oldest := max(rs.disk.CatalogLog.WriteAge(), time.Duration(rs.termWriteAge.Load()))
+	oldest := rs.disk.CatalogLog.WriteAge()
+	if g := rs.Group(cluster.CatalogGroup); g != nil {
+		oldest = max(oldest, raftstate.BallotWriteAge(g)/2)
+	}
 	for _, p := range rs.Partitions.All() {
-		oldest = max(oldest, p.Raft.Log().WriteAge())
+		oldest = max(oldest, p.Raft.Log().WriteAge(), raftstate.BallotWriteAge(p.Raft.Group())/2)
 	}
 	return oldest
 }

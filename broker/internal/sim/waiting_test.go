@@ -136,7 +136,7 @@ func TestNoWaitForALeaderThatCannotStepDown(t *testing.T) {
 	leader.disk.Hung = true
 	go leader.replica(leader.node().Catalog.State().Stream("a").ID, 0).Raft.Group().Transfer(w.ctx, "")
 	time.Sleep(time.Second)
-	w.succeeds("publish", 10*time.Second, publishOne(c, "a"))
+	w.succeeds("publish", 15*time.Second, publishOne(c, "a"))
 }
 
 // A node without a replica describes a partition whose replica with a hung disk neither confirms nor knows the leader.
@@ -155,4 +155,18 @@ func TestNoWaitForAHungReplicaElsewhere(t *testing.T) {
 		}
 		return err
 	})
+}
+
+// The only write that hangs is a vote for the catalog. Without the catalog, the partition's leader admits no producer.
+func TestNoWaitForANodeThatCannotVote(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	hung := w.leader("a")
+	for i := range 2 {
+		time.Sleep(5 * time.Second)
+		hung.disk.Hung = i == 1
+		w.await("campaign", 0, w.machines[(hung.id+i)%3].node().Catalog.Group().Campaign)
+	}
+	time.Sleep(time.Second)
+	w.succeeds("publish", 15*time.Second, publishOne(w.connect(), "a"))
 }

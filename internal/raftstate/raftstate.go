@@ -1,0 +1,8 @@
+// Package raftstate lets the broker read state of package raft that is not part of its public API. That package sets
+// the functions when it is initialized.
+package raftstate
+
+import "time"
+
+// BallotWriteAge returns for how long a *raft.Group has been writing its term or vote, or 0. It does not block.
+var BallotWriteAge func(group any) time.Duration
