@@ -15,25 +15,76 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// logWork checks that a subscription gets each record once, in order.
+// follow subscribes to a stream, and returns the records that have come so far. Each must come once, in order.
+func (r *trial) follow(stream string) ledger {
+	s := must(r.connect().Subscribe(r.ctx, stream, client.FromFirst()))
+	seen, next := ledger{}, map[uint32]uint64{}
+	receive := func(rec client.Record) error {
+		if rec.Offset != next[rec.Partition] {
+			r.fail("order", "%s/%d: offset %d, want %d", stream, rec.Partition, rec.Offset, next[rec.Partition])
+		}
+		next[rec.Partition] = rec.Offset + 1
+		seen.add(rec)
+		return nil
+	}
+	go func() { r.ok(s.Each(r.ctx, receive), "subscription") }()
+	return seen
+}
+
 func (r *trial) logWork() {
 	r.create(&adminv1.Stream{Name: "log", Partitions: 2})
-	acked, seen := r.produce("log"), ledger{}
-	s := must(r.connect().Subscribe(r.ctx, "log", client.FromFirst()))
-	go func() {
-		var next [2]uint64
-		r.ok(s.Each(r.ctx, func(rec client.Record) error {
-			if rec.Offset != next[rec.Partition] {
-				r.fail("order", "log/%d: offset %d, want %d", rec.Partition, rec.Offset, next[rec.Partition])
-			}
-			next[rec.Partition] = rec.Offset + 1
-			seen.add(rec)
-			return nil
-		}), "subscription")
-	}()
+	acked, seen := r.produce("log"), r.follow("log")
 	r.finally(func() {
 		r.checkStored("log", 2, acked)
 		r.awaitDelivered("log", acked, seen)
+	})
+}
+
+// growWork adds partitions while a producer and a subscription run.
+func (r *trial) growWork() {
+	r.create(&adminv1.Stream{Name: "grow", Partitions: 1})
+	acked, seen, partitions := r.produce("grow"), r.follow("grow"), uint32(1)
+	grow := func(ctx context.Context, c *grpc.ClientConn) error {
+		request := &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "grow", Partitions: partitions}}
+		_, err := adminv1.NewStreamServiceClient(c).UpdateStream(ctx, request)
+		return err
+	}
+	r.goWriter("the new partitions", func() {
+		for partitions < 4 && r.pause(15*time.Second) {
+			for partitions++; r.admin(pick(r.machines...), grow) != nil; {
+				time.Sleep(time.Second)
+			}
+			r.say("  grow has %d partitions", partitions)
+		}
+	})
+	r.finally(func() {
+		r.checkStored("grow", partitions, acked)
+		r.awaitDelivered("grow", acked, seen)
+	})
+}
+
+// ttlWork mixes records that must expire with records that must stay.
+func (r *trial) ttlWork() {
+	r.create(&adminv1.Stream{Name: "ttl", Partitions: 1})
+	c, staying := r.connect(), ledger{}
+	r.goWriter("the producer of ttl", func() {
+		for i := 0; r.pause(200 * time.Millisecond); i++ {
+			id, ttl := fmt.Sprint(i), pick(0, time.Second, time.Hour)
+			ack, err := c.Publish(r.ctx, client.Message{Subject: "ttl", Value: valueOf(id), TTL: ttl})
+			if r.ok(err, "publish to ttl") && ttl != time.Second {
+				staying[id] = place{0, ack.Offset}
+				r.counts["acks"]++
+			}
+		}
+	})
+	r.finally(func() {
+		r.await("expiry", patience, func() error { // a leader's clock may have been ahead
+			if more := len(r.read(c, "ttl", 1)) - len(staying); more > 0 {
+				return fmt.Errorf("%d expired records are readable", more)
+			}
+			return nil
+		})
+		r.checkStored("ttl", 1, staying)
 	})
 }
 

@@ -19,9 +19,13 @@ var workloads = map[string]func(*trial){
 	"tier":      (*trial).tierWork,
 	"erase":     (*trial).eraseWork,
 	"streams":   (*trial).streamsWork,
+	"ttl":       (*trial).ttlWork,
+	"grow":      (*trial).growWork,
 	"group":     (*trial).groupWork,
 	"queue":     (*trial).queueWork,
 	"kv":        (*trial).kvWork,
+	"grpc":      (*trial).grpcWork,
+	"http":      (*trial).httpWork,
 	"nats":      (*trial).natsWork,
 	"kafka":     (*trial).kafkaWork,
 }

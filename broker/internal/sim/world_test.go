@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
@@ -162,8 +161,7 @@ func (w *world) connect(options ...client.Option) *client.Client {
 
 // admin calls the admin API of a node.
 func (w *world) admin(m *machine, call func(context.Context, *grpc.ClientConn) error) error {
-	conn := must(grpc.NewClient("passthrough:///"+m.address(), grpc.WithContextDialer(w.clients[0].DialContext),
-		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	conn := must(grpc.NewClient("passthrough:///"+m.address(), grpcOptions(w.clients[0])...))
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()
