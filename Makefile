@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -29,8 +29,8 @@ demo: build ## publish a text, kill the node, read everything back [NODES=3] [FI
 test: lint ## run the tests that need only Go and make, as any user: lint, unit, nats, kafka
 	$(MAKE) --no-print-directory --jobs 2 unit nats kafka # nats and kafka mostly wait
 
-test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-planted, others
-	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-planted others
+test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
+	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-crashes sim-planted others
 
 others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js
 	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js # deploy-check compiles while the others wait
@@ -66,6 +66,9 @@ faults-core: ## run one test each of kills, power cuts and network partitions in
 sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=n] [SEED=s] [RUN=regexp] [PKG=regexp] [REPLAY=1] [ARGS=flags]
 	@$(GO) run ./broker/internal/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
 		$(if $(PKG),-pkg '$(value PKG)') $(if $(REPLAY),-replay='$(REPLAY)') -- $(ARGS)
+
+sim-crashes: ## crash a node at every disk step of a start, a join, a replacement and a removal; sim takes every fourth
+	@$(GO) run ./broker/internal/sim/run -pkg sim -run '^TestCrash' -seed 1 -seeds 4
 
 sim-planted: ## check that the simulator finds three planted faults
 	@$(GO) run ./broker/internal/sim/run -planted
