@@ -272,7 +272,7 @@ func (dk *Disk) lookAtDisk() error {
 	s.Stays.Store(full && time.Since(s.since) >= stayTime)
 	switch {
 	case full && !told:
-		dk.Log.Error("the disk is almost full: publishes and new streams are refused, reads and deletes go on. Free space, or delete or shorten streams",
+		dk.Log.Error("the disk is almost full: publishes are refused, reads and deletes go on. Free space, or delete or shorten streams",
 			zap.Stringer("id", explain.DiskAlmostFull), zap.Int64("free", free), zap.Int64("kept", floor), zap.Int64("resume", s.resume.Load()), zap.Int64("total", total))
 	case !full && told:
 		dk.Log.Info("there is space again: publishes are taken", zap.Int64("free", free), zap.Int64("kept", floor))

@@ -1,4 +1,4 @@
-# Nodes of the cluster: 3 or 5 tolerate failures, 1 is for tests. Before you lower this, see "Scale" in docs/guides/kubernetes.md.
+# Nodes of the cluster: 3 or 5 tolerate failures, 1 is for tests. Before you lower this, see "More or fewer nodes" in docs/guides/kubernetes.md.
 replicas: 3
 
 image:
