@@ -215,23 +215,29 @@ func (s *State) withNode(n *Node) *State {
 // port when it starts. If replace is not 0, the new node becomes the next incarnation of that node, whose data are lost.
 //
 // Errors: *NodeError with ErrAddressTaken, ErrUnknownNode or ErrLimit; errors of package raft.
-func (c *Catalog) AddNode(ctx context.Context, address string, replace uint64, options ...Option) (*Node, error) {
-	if address != "" {
-		if err := validAddress(address); err != nil {
+func (c *Catalog) AddNode(ctx context.Context, address string, replace uint64) (*Node, error) {
+	return c.proposeNode(ctx, &Node{ID: replace, Address: address})
+}
+
+// AddNodeAsOf is AddNode, but fails with raft.ErrRefused if it would replace a node that has joined after the state seen.
+// A request can wait for a leader longer than its sender lives, and must not replace the sender's successor then.
+func (c *Catalog) AddNodeAsOf(ctx context.Context, address string, replace uint64, seen *State) (*Node, error) {
+	joiner := &Node{ID: replace, Address: address}
+	_, joiner.Incarnation = seen.identityFor(joiner)
+	return c.proposeNode(ctx, joiner)
+}
+
+func (c *Catalog) proposeNode(ctx context.Context, joiner *Node) (*Node, error) {
+	if joiner.Address != "" {
+		if err := validAddress(joiner.Address); err != nil {
 			return nil, err
 		}
 	}
-	r, err := c.propose(ctx, command{Op: opAddNode, Member: &Node{ID: replace, Address: address}}, options...)
+	r, err := c.propose(ctx, command{Op: opAddNode, Member: joiner})
 	return r.node, err
 }
 
-// AsOf makes AddNode fail with raft.ErrRefused if it would replace a node that has joined after the state seen. A
-// request can wait for a leader longer than its sender lives, and must not replace the sender's successor then.
-func AsOf(seen *State) Option {
-	return func(c *command) { _, c.Member.Incarnation = seen.identityFor(c.Member) }
-}
-
-// refuseOvertaken checks the condition of AsOf. The caller holds c.adding until the command is proposed. Only the
+// refuseOvertaken checks the condition of AddNodeAsOf. The caller holds c.adding until the command is proposed. Only the
 // leader checks, because the result of a command must be the same in all versions.
 func (c *Catalog) refuseOvertaken(ctx context.Context, joiner *Node) error {
 	if err := c.group.Barrier(ctx); err != nil { // an earlier request may have timed out with its command in flight

@@ -256,11 +256,11 @@ func TestOvertakenJoin(t *testing.T) {
 	_, all := newTestCluster(t, 3, nil)
 	for i, replace := range []uint64{0, 4} {
 		seen := all[1].State()
-		n, err := all[1].AddNode(t.Context(), "n4:1", replace, AsOf(seen))
+		n, err := all[1].AddNodeAsOf(t.Context(), "n4:1", replace, seen)
 		if err != nil || n.ID != 4 || n.Incarnation != uint64(i+1) {
 			t.Fatalf("replace %d, the first request: %+v, %v", replace, n, err)
 		}
-		if n, err := all[2].AddNode(t.Context(), "n4:1", replace, AsOf(seen)); !errors.Is(err, raft.ErrRefused) {
+		if n, err := all[2].AddNodeAsOf(t.Context(), "n4:1", replace, seen); !errors.Is(err, raft.ErrRefused) {
 			t.Fatalf("replace %d, the late request: %+v, %v", replace, n, err)
 		}
 	}

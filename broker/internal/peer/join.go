@@ -173,7 +173,7 @@ func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joi
 	if err != nil {
 		return nil, err
 	}
-	member, err := ps.Catalog.AddNode(ctx, request.Address, request.Replace, cluster.AsOf(seen))
+	member, err := ps.Catalog.AddNodeAsOf(ctx, request.Address, request.Replace, seen)
 	if errors.Is(err, raft.ErrRefused) { // a joiner that still runs asks again
 		err = &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, Message: err.Error()}
 	}
