@@ -31,6 +31,8 @@ const (
 	downAfter = 300 * time.Millisecond
 	// agreeTime is how long the other nodes may take to notice the same and to say so.
 	agreeTime = 300 * time.Millisecond
+	// agreeRounds is how often a node asks them. Together, the rounds take about a second.
+	agreeRounds = 3
 	// campaignEvery is how long a voter waits for the one before it to be elected.
 	campaignEvery = 150 * time.Millisecond
 )
@@ -98,9 +100,13 @@ func (d *detector) failed(server raft.ServerID) {
 	}
 }
 
+// check replaces a server as a leader if it is gone. If too few nodes agree, it asks again. It cannot leave that to the
+// node that notices the loss last, because the replicas there may have forgotten who led by then.
 func (d *detector) check(server raft.ServerID) {
-	if d.suspects(server) {
-		d.replaceLeader(server)
+	for range agreeRounds {
+		if !d.suspects(server) || d.replaceLeader(server) || !d.pause(campaignEvery) {
+			return
+		}
 	}
 }
 
@@ -133,8 +139,9 @@ func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool 
 	return true
 }
 
-// replaceLeader has the groups that a server led elect another leader.
-func (d *detector) replaceLeader(server raft.ServerID) {
+// replaceLeader has the groups that a server led elect another leader. It returns false if this node could not stand
+// for election in one of them.
+func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
 	var led []*raft.Group
 	for _, g := range d.peers.Groups.Groups() {
 		if g.Leader() == server {
@@ -142,14 +149,16 @@ func (d *detector) replaceLeader(server raft.ServerID) {
 		}
 	}
 	if len(led) == 0 {
-		return
+		return true
 	}
+	all = true
 	agree := d.agreeing(server)
 	d.peers.Log.Warn("a node that led is gone", zap.String("node", string(server)), zap.Int("groups", len(led)), zap.Int("nodes_that_agree", len(agree)))
 	var turns [][]*raft.Group // by how long they wait before this node stands for election
 	for _, g := range led {
 		turn, stands := d.turn(g, server, agree)
 		if !stands {
+			all = false
 			continue
 		}
 		for len(turns) <= turn {
@@ -158,6 +167,7 @@ func (d *detector) replaceLeader(server raft.ServerID) {
 		turns[turn] = append(turns[turn], g)
 	}
 	d.campaign(server, turns)
+	return all
 }
 
 // campaign has this node's replicas stand for election, each group in its turn. A replica that is electing another one waits for the next

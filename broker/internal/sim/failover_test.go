@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"context"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -27,4 +28,23 @@ func TestFailoverAfterPowerCut(t *testing.T) {
 	w.heal()
 	w.await("recovery", time.Minute, w.settled)
 	w.await("recovery", time.Minute, w.healthy)
+}
+
+// The first follower that loses the leader asks the second one too early. If Raft's timer has made the second one a
+// candidate by the time it notices the loss, only the first one can start the election.
+func TestFailoverWhenFollowersLoseTheLeaderInTurn(t *testing.T) {
+	w := newCluster(t, 3)
+	for range 100 {
+		time.Sleep(time.Second + rand.N(time.Second))
+		leader := w.leaderOfCatalog()
+		first := w.machines[leader.id%3]
+		w.net.Cut(leader.ip, first.ip)
+		time.Sleep(300 * time.Millisecond)
+		leader.cutPower()
+		ctx, cancel := context.WithTimeout(w.ctx, 4*time.Second)
+		w.await("catalog", 4*time.Second, func() error { return first.node().Catalog.Confirm(ctx) })
+		cancel()
+		w.heal()
+		w.await("recovery", time.Minute, w.settled)
+	}
 }
