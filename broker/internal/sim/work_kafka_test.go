@@ -20,7 +20,8 @@ func (w *world) connectKafka(options ...kgo.Opt) *kgo.Client {
 		return h.Dial(ctx, address, 10*time.Second)
 	}
 	brokers := strings.Split(w.addresses(clientPort, nil), ",")
-	return must(kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.Dialer(dial))...))
+	// By default, franz-go fails its records if a node stops before its first response on a connection.
+	return must(kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.Dialer(dial), kgo.AlwaysRetryEOF())...))
 }
 
 func (l ledger) addKafka(r *kgo.Record) {
