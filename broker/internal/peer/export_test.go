@@ -18,3 +18,5 @@ func (ps *Peers) Reported(m cluster.Node)                                { ps.re
 func (ps *Peers) Expelled(by *Claim, key string, refusal error) bool {
 	return ps.expelled(by, key, refusal)
 }
+
+func (ps *Peers) CheckClaim(theirs Claim) error { return ps.checkClaim(&theirs, nil) }

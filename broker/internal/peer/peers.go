@@ -205,9 +205,12 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
 			"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node)}
 	}
-	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog.
-	err := ps.Catalog.State().NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
-	if err != nil && (ps.CaughtUp.Load() || !errors.Is(err, cluster.ErrUnknownNode)) {
+	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog. A node
+	// from before a recovery is never one of them.
+	state := ps.Catalog.State()
+	err := state.NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
+	mayBeNew := !ps.CaughtUp.Load() && errors.Is(err, cluster.ErrUnknownNode) && theirs.Incarnation > state.LeastIncarnation
+	if err != nil && !mayBeNew {
 		return err
 	}
 	ps.mu.Lock()

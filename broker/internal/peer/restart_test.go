@@ -4,12 +4,14 @@ package peer_test
 
 import (
 	"context"
+	"errors"
 	"os"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/raft"
@@ -71,5 +73,30 @@ func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
 	}
 	if now := leader.Catalog.Group().Term(); now != term {
 		t.Errorf("term %d, want %d: the leader was deposed", now, term)
+	}
+}
+
+// A node that starts accepts nodes that it does not know yet, but none from before a recovery.
+func TestStartAfterRecoveryRefusesOldNodes(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	survivor := nodes[2]
+	StopNode(t, survivor)
+	missed := StartNode(t, t.TempDir(), InCluster(nodes[0]))
+	claim := missed.Peers.Claim(peer.ForNATS)
+	for _, n := range []*node.Node{missed, nodes[1], nodes[0]} {
+		StopNode(t, n)
+	}
+	if err := node.Recover(t.Context(), survivor.Disk.Data.Dir, func(*node.Recovery) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	survivor = StartNode(t, survivor.Disk.Data.Dir, InCluster(nil))
+	survivor.CaughtUp.Store(false)
+	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, cluster.ErrUnknownNode) {
+		t.Errorf("a node of the old cluster: got %v, want ErrUnknownNode", err)
+	}
+	claim.Incarnation += survivor.Catalog.State().LeastIncarnation
+	if err := survivor.Peers.CheckClaim(claim); err != nil {
+		t.Errorf("a node that has joined since the recovery: %v", err)
 	}
 }
