@@ -33,7 +33,8 @@ const (
 	StopParallel = 64
 )
 
-// StartStream opens those of the stream's partitions that are not open, and returns when all take publishes.
+// StartStream opens those of the stream's partitions that are not open, and returns when all take publishes. It only logs a
+// failure of this node's disk if the other replicas are a majority: they serve the stream, and StartMissing tries again.
 func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 	unlock, err := rs.Partitions.Work(ctx, st.ID)
 	if err != nil {
@@ -49,7 +50,12 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 	if now == nil || now.Deleted != 0 {
 		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
 	}
-	return rs.startPartitions(ctx, streamParallel, now)
+	err = rs.startPartitions(ctx, streamParallel, now)
+	if err != nil && base.ToWire(err) == nil && now.Replicas > 2 {
+		rs.logFailedStart(st, err)
+		return nil
+	}
+	return err
 }
 
 // StartAll opens the partitions of all living streams that are not open. A node calls it before it serves clients, and again when it knows the
@@ -281,8 +287,12 @@ func (rs *Replicas) tryStart(st *cluster.Stream) {
 	ctx, cancel := context.WithTimeout(rs.Ctx, base.RequestTimeout)
 	defer cancel()
 	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
-		rs.Log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
+		rs.logFailedStart(st, err)
 	}
+}
+
+func (rs *Replicas) logFailedStart(st *cluster.Stream, err error) {
+	rs.Log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
 }
 
 // Revive starts the partitions of an undeleted stream. The node stays ready meanwhile.

@@ -93,7 +93,9 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 			}
 		}
 	}
-	leaders, linked := rs.Leaders(ctx, slices.Collect(maps.Keys(elsewhere))...), rs.peers.LinkedServers()
+	poll, cancel := context.WithTimeout(ctx, peer.StatusTime/4) // a silent replica must leave time to ask the others
+	defer cancel()
+	leaders, linked := rs.Leaders(poll, slices.Collect(maps.Keys(elsewhere))...), rs.peers.LinkedServers()
 	for key, at := range elsewhere {
 		server := leaders[key] // any other replica may have a hung or full disk
 		if !slices.Contains(linked, server) {
