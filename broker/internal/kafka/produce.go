@@ -140,6 +140,9 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 
 // store hands a batch to the log.
 func (p *producing) store(s *storing, topic string, number int32, packed []byte) error {
+	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
+		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
+	}
 	st, err := p.stream(topic)
 	if err != nil {
 		return err

@@ -18,18 +18,19 @@ func (d natsDialer) Dial(_, address string) (net.Conn, error) {
 	return d.host.Dial(context.Background(), address, nats.DefaultTimeout)
 }
 
-func (w *world) connectNATS() jetstream.JetStream {
-	return must(jetstream.New(must(nats.Connect(w.addresses(natsPort, nil), nats.SetCustomDialer(natsDialer{w.newHost()}),
+func (w *world) connectNATS(addresses string) jetstream.JetStream {
+	return must(jetstream.New(must(nats.Connect(addresses, nats.SetCustomDialer(natsDialer{w.newHost()}),
 		nats.SkipHostLookup(), nats.MaxReconnects(-1), nats.PingInterval(3*time.Second),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { w.say("  nats: %v", err) })))))
 }
 
 // natsWork runs a work queue with nats.go. Each message is stored once and delivered, and the stream ends empty.
 func (r *trial) natsWork() {
-	js := r.connectNATS()
+	all := r.addresses(natsPort, nil)
+	js := r.connectNATS(all)
 	stream := must(js.CreateStream(r.ctx, jetstream.StreamConfig{Name: "N", Subjects: []string{"n.>"}, Replicas: 3,
 		Retention: jetstream.WorkQueuePolicy, Duplicates: time.Hour}))
-	consumer := must(r.connectNATS().CreateConsumer(r.ctx, "N", jetstream.ConsumerConfig{Durable: "d", AckWait: 10 * time.Second}))
+	consumer := must(r.connectNATS(all).CreateConsumer(r.ctx, "N", jetstream.ConsumerConfig{Durable: "d", AckWait: 10 * time.Second}))
 	acked, seen := ledger{}, ledger{}
 	r.goWriter("the NATS producer", func() {
 		for r.pause(200 * time.Millisecond) {

@@ -19,9 +19,12 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
+// publisher makes one attempt to publish a record.
+type publisher func(ctx context.Context, id string) (offset uint64, err error)
+
 // produceWithIDs publishes one record at a time, and repeats a request that fails. Its id must keep the record from
 // being stored twice.
-func (r *trial) produceWithIDs(stream string, publish func(ctx context.Context, id string) (offset uint64, err error)) {
+func (r *trial) produceWithIDs(stream string, publish publisher) {
 	r.create(&adminv1.Stream{Name: stream, Partitions: 1, IdWindow: durationpb.New(time.Hour)})
 	acked := ledger{}
 	r.goWriter("the producer of "+stream, func() {
@@ -39,24 +42,27 @@ func (r *trial) produceWithIDs(stream string, publish func(ctx context.Context, 
 	r.finally(func() { r.checkStored(stream, 1, acked) })
 }
 
-func (r *trial) grpcWork() {
-	service := logv1.NewLogServiceClient(must(grpcbalance.NewClient("tidewire:///"+r.addresses(clientPort, nil),
-		grpcOptions(r.newHost())...)))
-	r.produceWithIDs("grpc", func(ctx context.Context, id string) (uint64, error) {
-		m := &logv1.Message{Subject: "grpc", Id: id, Value: valueOf(id)}
+func (r *trial) grpcWork() { r.produceWithIDs("grpc", r.grpcPublisher("grpc")) }
+func (r *trial) httpWork() { r.produceWithIDs("http", r.httpPublisher("http", r.machines...)) }
+
+func (w *world) grpcPublisher(subject string) publisher {
+	service := logv1.NewLogServiceClient(must(grpcbalance.NewClient("tidewire:///"+w.addresses(clientPort, nil),
+		grpcOptions(w.newHost())...)))
+	return func(ctx context.Context, id string) (uint64, error) {
+		m := &logv1.Message{Subject: subject, Id: id, Value: valueOf(id)}
 		answer, err := service.Produce(ctx, &logv1.ProduceRequest{Message: m})
 		return answer.GetAck().GetOffset(), err
-	})
+	}
 }
 
-// httpWork sends each request to any node, as a load balancer does.
-func (r *trial) httpWork() {
-	h := r.newHost()
+// httpPublisher sends each request to any of the machines, as a load balancer does.
+func (w *world) httpPublisher(subject string, machines ...*machine) publisher {
+	h := w.newHost()
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 		return h.DialContext(ctx, address)
 	}}
-	r.produceWithIDs("http", func(ctx context.Context, id string) (uint64, error) {
-		url := "http://" + pick(r.machines...).address() + "/v1/publish/http?id=" + id
+	return func(ctx context.Context, id string) (uint64, error) {
+		url := "http://" + pick(machines...).address() + "/v1/publish/" + subject + "?id=" + id
 		request := must(http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(valueOf(id))))
 		answer, err := transport.RoundTrip(request)
 		if err != nil {
@@ -69,5 +75,5 @@ func (r *trial) httpWork() {
 		var ack struct{ Offset uint64 }
 		err = json.NewDecoder(answer.Body).Decode(&ack)
 		return ack.Offset, err
-	})
+	}
 }
