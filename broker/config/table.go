@@ -175,7 +175,7 @@ var table = finish([]Setting{
 		Doc: "bytes of recycled and spare segment files"},
 	{Key: "storage.min-free", Kind: Bytes, Min: 1, Max: 1 << 50, None: true, Default: "5 %, at most 1GiB", Example: "1GiB",
 		field: func(c *Config) any { return &c.MinFree },
-		Doc:   "bytes of the file system that stay free. The node refuses publishes and new streams before it uses them"},
+		Doc:   "bytes of the file system that stay free. The node refuses publishes before it uses them"},
 
 	{Key: "tiering.store", Kind: Text, None: true, field: func(c *Config) any { return &c.TieringStore },
 		Doc: "`URL` or directory of the object store for old records of streams. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},

@@ -84,7 +84,7 @@ var (
 	diskFree     = define("tidewire_disk_free_bytes", gauge, "bytes", "Bytes free for this process on the file system of the data directory.")
 	diskTotal    = define("tidewire_disk_size_bytes", gauge, "bytes", "Size of the file system of the data directory.")
 	diskFloor    = define("tidewire_disk_floor_bytes", gauge, "bytes", "Bytes of that file system that stay free. The node refuses publishes before it uses them.")
-	diskFull     = define("tidewire_disk_full", gauge, "0 or 1", "1 while the node refuses publishes and new streams because the disk is almost full.")
+	diskFull     = define("tidewire_disk_full", gauge, "0 or 1", "1 while the node refuses publishes because the disk is almost full.")
 	logBytes     = define("tidewire_log_bytes", gauge, "bytes", "Bytes in the segments of all partitions that are open here.")
 	logSegments  = define("tidewire_log_segments", gauge, "segments", "Segments of all partitions that are open here.")
 	poolBytes    = define("tidewire_pool_bytes", gauge, "bytes", "Bytes of recycled and spare segment files.")
