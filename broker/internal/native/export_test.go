@@ -15,11 +15,14 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-func (srv *Server) Describing() chan struct{}                      { return srv.describing }
-func (srv *Server) EachLoop(f func(*Loop))                         { srv.eachLoop(f) }
-func (srv *Server) Lagging(q *wire.Subscribe) []*replica.Partition { return srv.lagging(q) }
-func (srv *Server) Loops() []*Loop                                 { return srv.loops }
-func (srv *Server) StreamWatches() *atomic.Int64                   { return &srv.streamWatches }
+func (srv *Server) Describing() chan struct{} { return srv.describing }
+func (srv *Server) EachLoop(f func(*Loop))    { srv.eachLoop(f) }
+func (srv *Server) Lagging(q *wire.Subscribe) []*replica.Partition {
+	all, _ := srv.readable(q)
+	return srv.lagging(q, all)
+}
+func (srv *Server) Loops() []*Loop               { return srv.loops }
+func (srv *Server) StreamWatches() *atomic.Int64 { return &srv.streamWatches }
 
 type Consumption = consumption
 

@@ -48,15 +48,27 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 			return err
 		}
 	}
-	lagging := s.server.lagging(q)
-	if len(lagging) == 0 {
-		return s.subscribeHere(corr, q)
+	return s.subscribeConfirmed(corr, q, make(map[*replica.Partition]bool))
+}
+
+// subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
+// position exists. More replicas can start meanwhile.
+func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
+	all, err := s.server.readable(q)
+	if err != nil {
+		return err
 	}
-	// As for FETCH: a replica that lags must not deny that a position exists.
-	err := s.later(corr, func(ctx context.Context) error { return s.server.replicas.Confirm(ctx, lagging) }, func() {
+	lagging := slices.DeleteFunc(s.server.lagging(q, all), func(p *replica.Partition) bool { return confirmed[p] })
+	if len(lagging) == 0 {
+		return s.subscribeHere(corr, q, all)
+	}
+	err = s.later(corr, func(ctx context.Context) error { return s.server.replicas.Confirm(ctx, lagging) }, func() {
+		for _, p := range lagging {
+			confirmed[p] = true
+		}
 		err := s.authorize(auth.Read, "", q.Filter) // the rules may have changed
 		if err == nil {
-			err = s.subscribeHere(corr, q)
+			err = s.subscribeConfirmed(corr, q, confirmed)
 		}
 		if err != nil {
 			s.refuseRequest(corr, err)
@@ -68,8 +80,8 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 	return err
 }
 
-// lagging returns this node's replicas that may not know a position where the subscription begins, although their partitions have it.
-func (srv *Server) lagging(q *wire.Subscribe) (found []*replica.Partition) {
+// lagging returns the replicas that may not know a position where the subscription begins, although their partitions have it.
+func (srv *Server) lagging(q *wire.Subscribe, all map[replica.Key]*replica.Partition) (found []*replica.Partition) {
 	if !srv.Clustered {
 		return nil
 	}
@@ -77,7 +89,6 @@ func (srv *Server) lagging(q *wire.Subscribe) (found []*replica.Partition) {
 	for _, at := range q.Positions {
 		positions[replica.Key{Stream: at.Stream, Number: at.Partition}] = wire.Start{From: wire.FromOffset, Value: at.Offset}
 	}
-	all, _ := srv.readable(q) // subscribeHere reports the error
 	for key, p := range all {
 		start, given := positions[key]
 		if !given {
@@ -91,7 +102,7 @@ func (srv *Server) lagging(q *wire.Subscribe) (found []*replica.Partition) {
 }
 
 // subscribeHere serves SUBSCRIBE after this node's replicas know every position where it begins.
-func (s *session) subscribeHere(corr uint32, q *wire.Subscribe) error {
+func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.Key]*replica.Partition) error {
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
@@ -118,11 +129,6 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe) error {
 		filter string
 	}
 	seen := make(map[state]match) // one comparison for all partitions: a stream may have thousands of them, and hundreds of subjects
-	all, err := s.server.readable(q)
-	if err != nil {
-		s.finish(corr)
-		return err
-	}
 	for key, p := range all {
 		st := state{p.Stream(), p.Upcoming.Load()}
 		of, known := seen[st]

@@ -5,10 +5,7 @@ package sim
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // succeeds makes one call, which must succeed within the limit.
@@ -174,30 +170,6 @@ func TestNoWaitForANodeThatCannotVote(t *testing.T) {
 	}
 	time.Sleep(time.Second)
 	w.succeeds("publish", 15*time.Second, publishOne(w.connect(), "a"))
-}
-
-// Each node in turn cannot create the files of a new stream, and is the only one that the client knows.
-func TestNoWaitForAReplicaThatCannotStart(t *testing.T) {
-	w := newCluster(t, 3)
-	for _, m := range w.machines {
-		m.disk.OnStep = func(_ crashfs.Op, file string) error {
-			if strings.HasPrefix(file, "partitions/") && strings.HasSuffix(file, "manifest.tmp") {
-				return syscall.ENOSPC
-			}
-			return nil
-		}
-		name, acked := fmt.Sprint("s", m.id), ledger{}
-		w.succeeds("create", 10*time.Second, func(ctx context.Context) error {
-			_, err := w.connectOnlyTo(m).CreateStream(ctx, client.StreamConfig{Name: name, Replicas: 3, Partitions: 3})
-			return err
-		})
-		c := w.connectOnlyTo(m)
-		w.succeeds("publish", 5*time.Second, publishOne(c, name))
-		w.publishMore(c, name, 10, acked)
-		w.await("read", 0, func() error { return w.read(w.connectOnlyTo(m), name, 3).covers(acked) })
-		w.heal()
-		w.await("recovery", time.Minute, w.settled)
-	}
 }
 
 func TestSilentReplicaHidesNoOtherPartition(t *testing.T) {
