@@ -70,12 +70,27 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 	members := g.Members()
 	for _, lost := range members {
 		for _, m := range members {
-			if node := pl.MemberOf(m.Server); m.Voter && node != nil && pl.Catalog.State().MayLead(node.ID) && slices.Contains((*found)[lost.Server], m.Server) {
+			if m.Voter && slices.Contains((*found)[lost.Server], m.Server) && pl.wouldKeep(m.Server, g) {
 				return m.Server
 			}
 		}
 	}
 	return ""
+}
+
+// wouldKeep reports whether a server would keep the leadership of a group. It hands it back at once if it is drained, or if its replica
+// moves away.
+func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
+	state, node := pl.Catalog.State(), pl.MemberOf(server)
+	if node == nil || !state.MayLead(node.ID) {
+		return false
+	}
+	p := pl.replicas.Partitions.Group(g.ID())
+	if p == nil { // the catalog
+		return true
+	}
+	at := p.PlaceIn(state)
+	return at != nil && slices.Contains(at.Wanted(), node.ID)
 }
 
 // handToBridges hands over the leadership of each group that has a bridge. The node asks for it again when it reaches all members.

@@ -4,11 +4,14 @@ package sim
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -47,4 +50,30 @@ func TestFailoverWhenFollowersLoseTheLeaderInTurn(t *testing.T) {
 		w.heal()
 		w.await("recovery", time.Minute, w.settled)
 	}
+}
+
+// Two nodes of a move's target do not reach each other. The node that leaves reaches both, but gives up any leadership.
+func TestMoveEndsWithABrokenLink(t *testing.T) {
+	w := newWorld(t)
+	w.link.Delay = 25 * time.Millisecond
+	w.boot(4)
+	w.create(&adminv1.Stream{Name: "a", Partitions: 16})
+	w.net.Cut(w.machines[1].ip, w.machines[3].ip)
+	time.Sleep(10 * time.Second)
+	catalog := w.machines[0].node().Catalog
+	var moves []cluster.Move
+	for _, p := range catalog.State().Stream("a").Partitions {
+		if slices.Contains(p.Nodes, 1) {
+			moves = append(moves, cluster.Move{Group: p.Group, Target: []uint64{2, 3, 4}})
+		}
+	}
+	w.ok(catalog.MoveReplicas(w.ctx, moves), "move")
+	w.await("move", *progressLimit, func() error {
+		for _, p := range catalog.State().Stream("a").Partitions {
+			if p.Target != nil {
+				return fmt.Errorf("%+v still moves", p)
+			}
+		}
+		return nil
+	})
 }
