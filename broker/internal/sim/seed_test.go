@@ -38,6 +38,9 @@ type trial struct {
 
 // TestSeed runs the cluster, the workloads and the faults that the seed chooses.
 func TestSeed(t *testing.T) {
+	if *flagFor <= 0 {
+		t.Fatalf("-for %v: want a duration above 0", *flagFor)
+	}
 	r := &trial{world: newWorld(t), writers: map[string]int{}, counts: map[string]int{}}
 	defer func() { t.Logf("trace %016x after %.0f s: %v", r.net.Trace, time.Since(r.began).Seconds(), r.counts) }()
 	load, endLoad := context.WithCancel(r.ctx)

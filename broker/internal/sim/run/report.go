@@ -22,6 +22,9 @@ func (p *progress) add() {
 	}
 }
 
+// mostFailures ends a run early in which all jobs fail, as after a wrong flag.
+const mostFailures = 10
+
 // runAll runs the jobs, and prints each failure with the command that replays it.
 func runAll(ctx context.Context, jobs []job) error {
 	jobs[0].live = len(jobs) == 1
@@ -41,6 +44,10 @@ func runAll(ctx context.Context, jobs []job) error {
 			if !r.live {
 				fmt.Print(excerpt(r.output))
 			}
+		}
+		if len(failed) == mostFailures {
+			fmt.Printf("stopping after %d failures\n", mostFailures)
+			break
 		}
 	}
 	fmt.Printf("%d of %d runs passed in %.0f s, with %.0f s of CPU time. The slowest took %.1f s: %s\n",
