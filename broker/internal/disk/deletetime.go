@@ -122,6 +122,7 @@ const (
 	clockLayout = "2006-01-02T15:04:05.000Z"
 	clockBelief = "believed\n"
 	clockDoubt  = "in doubt\n"
+	clockBytes  = len(clockLayout) + 1 + len(clockDoubt)
 )
 
 // ReadClock reads the note. It is empty if the node is new. If the file is missing or damaged, ReadClock returns an error, and a note that
@@ -132,7 +133,7 @@ func (d *Dir) ReadClock() (ClockNote, error) {
 		return ClockNote{doubted: true}, err
 	}
 	defer f.Close()
-	b := make([]byte, len(clockLayout)+1+len(clockDoubt))
+	b := make([]byte, clockBytes)
 	n, _ := f.ReadAt(b, 0) // a shorter file does not parse
 	text, belief, _ := strings.Cut(string(b[:n]), " ")
 	seen, err := time.Parse(clockLayout, text)

@@ -58,3 +58,24 @@ func TestInterruptedJoinNeedsSecret(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestReplaceWithoutJoinBeginsNoCluster(t *testing.T) {
+	t.Parallel()
+	cfg := base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Replace: 2}
+	if err := Refused(t, cfg); !strings.Contains(err.Error(), "--replace needs --join") {
+		t.Error(err)
+	}
+}
+
+func TestForeignFileNamedClock(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "clock"), []byte("tick"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir}); !strings.Contains(err.Error(), `holds "clock"`) {
+			t.Error(err)
+		}
+	}
+}
