@@ -115,6 +115,7 @@ func TestUnknownOutcomeIsSaid(t *testing.T) {
 	c.env["TIDEWIRE_SERVER"] = newDetour(t, n.Addr().String(), "swallowed").address
 	c.fails(problem.ExitError, []string{"pub", "orders", "swallowed", "--timeout", "2s"}, "error TW-1047: the record may or may not be stored", "no ack came for 2.00 s", "check with `tidewire sub`")
 	c.typing("swallowed\n").fails(problem.ExitError, []string{"pub", "orders", "--timeout", "2s"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
+	c.fails(problem.ExitError, []string{"stream", "create", "s", "--subject", "swallowed", "--timeout", "2s"}, "stream s may or may not have been created")
 }
 
 // A lost connection is said once.

@@ -135,6 +135,9 @@ func (cn *connection) createStream(ctx context.Context, cl *client.Client, cfg *
 	}
 	if err != nil {
 		p := &problem.Error{ID: explain.StreamRequest, What: what + " " + cfg.Name + " was not created", Err: cn.blamed(err)}
+		if _, refused := errors.AsType[*client.Error](err); errors.Is(err, client.ErrUnknownOutcome) || !refused && ctx.Err() != nil {
+			p.What = what + " " + cfg.Name + " may or may not have been created"
+		}
 		if errors.Is(err, client.ErrUnsupported) && cfg.Replicas > 1 {
 			p.Todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
 		}
