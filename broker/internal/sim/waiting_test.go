@@ -87,12 +87,16 @@ func TestNoWaitForAFullNode(t *testing.T) {
 	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
 	w.succeeds("publish", 5*time.Second, publishOne(c, "b"))
 
-	fill(w.machines[1])
-	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
-	defer cancel()
-	if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "c", Replicas: 3}); !errors.Is(err, client.ErrOverloaded) {
-		t.Errorf("with a full majority: got %v, want OVERLOADED", err)
+	refused := func(s client.StreamConfig) {
+		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
+		defer cancel()
+		if _, err := c.CreateStream(ctx, s); !errors.Is(err, client.ErrOverloaded) {
+			t.Errorf("%s: got %v, want OVERLOADED", s.Name, err)
+		}
 	}
+	refused(client.StreamConfig{Name: "more-logs-than-fit", Replicas: 3, Partitions: 50})
+	fill(w.machines[1])
+	refused(client.StreamConfig{Name: "full-majority", Replicas: 3})
 }
 
 // Nodes with and without a replica ask the leader of a partition just as it fails.
