@@ -31,7 +31,7 @@ func (l logNode) Memory() *quota.Memory { return l.gateways.Memory }
 func (l logNode) Replicas() logapi.Replicas {
 	gw := l.gateways
 	state := gw.Catalog.State()
-	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.Stalled.Load() || gw.CutOff(), Nodes: gw.Nodes(state), State: state}
+	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.CutOff(), Nodes: gw.Nodes(state), State: state}
 	slices.SortFunc(out.Nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	for _, p := range gw.replicas.Partitions.All() {
 		out.Partitions = append(out.Partitions, logapi.Replica{Stream: p.Stream().ID, Partition: p.Number, Epoch: p.LedTerm()})

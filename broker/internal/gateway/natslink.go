@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // A node that does not lead a stream passes the requests of its NATS clients on to the one that does. For that it connects to the other node once
@@ -79,6 +80,9 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 	c := gw.peers.Claim(peer.ForNATS)
 	c.Client = &id
 	conn, _, err := gw.peers.ReachAs(ctx, address, c)
+	if we, ok := errors.AsType[*wire.Error](err); ok && we.Code == wire.CodeNotLeader {
+		gw.replicas.Avoid(address)
+	}
 	return conn, err
 }
 

@@ -29,7 +29,7 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 		leader = d.NodeOf(d.Catalog.Group().Leader())
 	}
 	for _, b := range c.brokers(map[uint64]bool{leader: true}) {
-		if b.NodeID == int32(leader) {
+		if b.NodeID == int32(leader) && !d.Stalled.Load() {
 			resp.NodeID, resp.Host, resp.Port = b.NodeID, b.Host, b.Port
 			return
 		}

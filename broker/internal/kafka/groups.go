@@ -33,7 +33,7 @@ func (d *Door) coordinate(do func(all *coordinator.Coordinator, now time.Time) e
 	g := &d.groups
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	leads, term := d.Catalog.Leads(), uint64(d.Catalog.Group().Term())
+	leads, term := d.Catalog.Leads() && !d.Stalled.Load(), uint64(d.Catalog.Group().Term())
 	if !leads || term != g.term { // another node may have coordinated the groups meanwhile
 		g.all.Reset()
 	}

@@ -114,7 +114,8 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
 	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
-		if guessed := info.Epoch == 0; info.Leader == 0 || guessed && !up[info.Leader] {
+		hung := info.Leader == c.door.Identity.Node && c.door.Stalled.Load()
+		if guessed := info.Epoch == 0; info.Leader == 0 || hung || guessed && !up[info.Leader] {
 			p.Leader, p.ErrorCode = -1, kerr.LeaderNotAvailable.Code
 		} else {
 			up[info.Leader] = true

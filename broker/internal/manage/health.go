@@ -54,7 +54,7 @@ func (mg *Manager) checkDraining() error {
 }
 
 func (mg *Manager) CheckCatalog() error {
-	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() {
+	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() && !mg.Stalled.Load() { // a hung disk has its own check
 		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
 	}
 	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(0)); waits {

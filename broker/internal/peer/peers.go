@@ -299,6 +299,9 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 		if err := ps.refuseRevoked(identityOf(c), theirs); err != nil {
 			return err
 		}
+		if theirs.Purpose == ForNATS && ps.Stalled.Load() {
+			return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "a write to this node's disk hangs: it serves no NATS clients"}
+		}
 		return ps.checkClaim(theirs, c.RemoteAddr())
 	})
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A replica is cut off if it reaches no leader and cannot expect one, or if its disk has no room for the leader's records. WatchContact
+// A replica is cut off if it reaches no leader and cannot expect one, or if its disk hangs or has no room for records. WatchContact
 // decides that for the catalog and for each partition, and stores it in the group (raft.Group.CutOff). The node as a whole is cut off if its
 // catalog is. Everything else follows from that:
 //
@@ -94,7 +94,7 @@ func (rs *Replicas) WatchContact() {
 			if l.contact != contactLeader {
 				still[g] = l
 			}
-			is := l.cutOff(now) || g.RefusesRecords()
+			is := l.cutOff(now) || g.RefusesRecords() || rs.Stalled.Load()
 			end = end || is && (!g.CutOff() || now.Sub(ended) >= endWaitsEvery)
 			g.SetCutOff(is)
 		}
@@ -111,10 +111,10 @@ func (rs *Replicas) WatchContact() {
 
 // tellCutOff tells the log and the doors that the node is cut off, or is not any more.
 func (rs *Replicas) tellCutOff(is bool) {
-	if is {
-		rs.Log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
-	} else {
+	if !is {
 		rs.Log.Info("this node is not cut off any more")
+	} else if !rs.Stalled.Load() { // WatchWrites has logged that
+		rs.Log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
 	}
 	rs.Hooks.OnCutOff(is)
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +51,17 @@ func (p *Partition) LedTerm() uint64 {
 	return uint64(term)
 }
 
+// avoided is a node that LeaderOf leaves out for a while.
+type avoided struct {
+	address string
+	until   time.Time
+}
+
+// Avoid has LeaderOf name other nodes for two seconds. The disk of the node at address hangs, so it may not know the leaders.
+func (rs *Replicas) Avoid(address string) {
+	rs.avoided.Store(&avoided{address, time.Now().Add(2 * time.Second)})
+}
+
 // LeaderOf reports whether this node leads the first partition of a stream. If not, it returns the address of the leader, or of a node that knows the
 // leader; empty if there is none at present.
 func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
@@ -73,6 +85,9 @@ func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 				}
 			}
 		}
+	}
+	if a := rs.avoided.Load(); a != nil && time.Now().Before(a.until) {
+		ask = slices.DeleteFunc(ask, func(s raft.ServerID) bool { return rs.AddressOf(s) == a.address })
 	}
 	if up := rs.peers.FirstUp(ask); up != rs.Self { // otherwise it is elected, and does not serve yet
 		return rs.AddressOf(up), false

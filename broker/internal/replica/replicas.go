@@ -6,6 +6,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/raft"
+	"sync/atomic"
 )
 
 // Replicas are the partitions of which this node has a replica.
@@ -24,6 +25,8 @@ type Replicas struct {
 	Partitions  Set
 	Hooks       Hooks
 	damageFound chan struct{} // wakes RepairDamage
+
+	avoided atomic.Pointer[avoided] // see Avoid
 }
 
 // New returns the Replicas of a node. It starts nothing.

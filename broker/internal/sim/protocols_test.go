@@ -4,13 +4,16 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -38,6 +41,61 @@ func TestEveryProtocolLeavesAFailedLeader(t *testing.T) {
 				limit = time.Minute // franz-go waits 20 s for a silent broker, and may then ask it for metadata
 			}
 			w.publishWithEach(all, "during", limit)
+		})
+	}
+}
+
+// A node with a hung disk cannot learn that it was deposed. librdkafka asks the node that it is connected to.
+func TestKafkaLeavesAHungLeader(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Partitions: 1})
+	hung, c, reader := w.leader("a"), w.connect(), w.connectKafka(kgo.ConsumeTopics("a"))
+	read := func(ctx context.Context) error { return reader.PollRecords(ctx, 1).Err() }
+	w.succeeds("publish", time.Second, publishOne(c, "a"))
+	w.succeeds("read", 10*time.Second, read)
+
+	hung.disk.Hung = true
+	w.succeeds("publish", *progressLimit, publishOne(c, "a"))
+	w.succeeds("read", *progressLimit, read)
+	w.succeeds("publish", time.Second, publishOne(c, "a"))
+	w.succeeds("read", *progressLimit, read)
+	got := must(kmsg.NewPtrMetadataRequest().RequestWith(w.ctx, w.connectKafka().Broker(hung.id)))
+	if leader := got.Topics[0].Partitions[0].Leader; int(leader) == hung.id {
+		t.Errorf("node %d names itself as the leader", leader)
+	}
+}
+
+// The hung node leads the stream and the catalog, so it is also the coordinator of Kafka's consumer groups.
+func TestConsumersLeaveAHungLeader(t *testing.T) {
+	r := &trial{world: newCluster(t, 4)}
+	r.create(&adminv1.Stream{Name: "a", Partitions: 1})
+	hung, c, acked := r.leader("a"), r.connect(), ledger{}
+	if hung != r.leaderOfCatalog() {
+		t.Fatal("the first node should lead the stream and the catalog")
+	}
+	var nats []ledger
+	for _, m := range r.machines {
+		config := jetstream.ConsumerConfig{Durable: fmt.Sprint("d", m.id), AckWait: 5 * time.Second}
+		nats = append(nats, ledger{})
+		go r.consumeNATS(must(r.connectNATS(m.ip.String()+natsPort).CreateConsumer(r.ctx, "a", config)), nats[m.id-1])
+	}
+	member := r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("a"), kgo.DisableAutoCommit())
+	seen := ledger{}
+	for _, hung.disk.Hung = range []bool{false, true, true} {
+		r.publishMore(c, "a", 1, acked)
+		r.await("Kafka", time.Minute, func() error {
+			ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
+			defer cancel()
+			if seen.covers(acked) != nil {
+				member.PollFetches(ctx).EachRecord(seen.addKafka)
+			}
+			return errors.Join(seen.covers(acked), member.CommitUncommittedOffsets(ctx))
+		})
+		r.await("NATS", *progressLimit, func() error {
+			if i := slices.IndexFunc(nats, func(l ledger) bool { return len(l) < len(acked) }); i >= 0 {
+				return fmt.Errorf("the client of node %d has %d of %d records", i+1, len(nats[i]), len(acked))
+			}
+			return nil
 		})
 	}
 }
