@@ -66,14 +66,23 @@ type watching struct {
 func (w *watching) Context() context.Context { return w.ctx }
 
 func (w *watching) RecvMsg(m any) error {
-	return callOf(w.ctx).receive(w.ServerStream.RecvMsg, m.(proto.Message), nil)
+	return w.afterEnd(callOf(w.ctx).receive(w.ServerStream.RecvMsg, m.(proto.Message), nil))
 }
 
 func (w *watching) SendMsg(m any) error {
 	if err := callOf(w.ctx).answers(m, false); err != nil {
 		return err
 	}
-	return w.ServerStream.SendMsg(m)
+	return w.afterEnd(w.ServerStream.SendMsg(m))
+}
+
+// afterEnd returns err. If the caller has gone, it first waits until Context says so, because handlers look there for
+// the cause of an error. A context ends a moment later than its parent.
+func (w *watching) afterEnd(err error) error {
+	if err != nil && w.ServerStream.Context().Err() != nil {
+		<-w.ctx.Done()
+	}
+	return err
 }
 
 // errEnding ends the stream of a client that watches when the server stops. The client watches again, and finds this node gone or back.
