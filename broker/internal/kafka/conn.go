@@ -76,6 +76,8 @@ func (d *Door) serve(socket *port.Detached) {
 		cancel()
 		_ = socket.Close()
 	}
+	d.connected.Store(c, nil)
+	defer d.connected.Delete(c)
 	d.port.Counts().Kafka.Add(1)
 	defer d.port.Counts().Kafka.Add(-1)
 	defer c.account.Close()

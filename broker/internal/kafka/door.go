@@ -32,6 +32,7 @@ type Door struct {
 	closeAll    context.CancelFunc
 	accepting   sync.WaitGroup
 	conns       base.Tasks
+	connected   sync.Map // the keys are all *conn
 }
 
 // New returns the Door of a node. It starts nothing.
@@ -59,6 +60,15 @@ func (d *Door) Start() {
 			}
 		}
 	})
+}
+
+// DropWaiting closes the connections that wait for a response. While the disk hangs, it may never come.
+func (d *Door) DropWaiting() {
+	for key := range d.connected.Range {
+		if c := key.(*conn); c.waiting.Load() > 0 {
+			d.Requests.Go(c.hangUp) // with TLS, it writes
+		}
+	}
 }
 
 // Drain answers the requests that have arrived, and closes the connections. When ctx ends, it closes them at once.

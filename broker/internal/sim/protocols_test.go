@@ -65,6 +65,21 @@ func TestKafkaLeavesAHungLeader(t *testing.T) {
 	}
 }
 
+// The request arrives before the node knows that its disk hangs, and the client would wait a minute for the response.
+func TestKafkaProduceOutlivesAHungLeader(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Partitions: 1})
+	hung, producer := w.leader("a"), w.connectKafka(kgo.ProduceRequestTimeout(time.Minute))
+	for offset := range int64(2) {
+		began := time.Now()
+		got := must(producer.ProduceSync(w.ctx, &kgo.Record{Topic: "a"}).First())
+		if took := time.Since(began); got.Offset != offset || took > 25*time.Second {
+			t.Errorf("record %d got offset %d after %v", offset, got.Offset, took)
+		}
+		hung.disk.Hung = true
+	}
+}
+
 // The hung node leads the stream and the catalog, so it is also the coordinator of Kafka's consumer groups.
 func TestConsumersLeaveAHungLeader(t *testing.T) {
 	r := &trial{world: newCluster(t, 4)}
