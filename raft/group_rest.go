@@ -138,6 +138,9 @@ func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) 
 	if t.rests() || t.ctx.Err() != nil || g.Failed() != nil || !r.follows(req) {
 		return false
 	}
+	if g.cfg.Log.WriteAge() > 0 { // the end of the rest would wait for that write, and all heartbeats with it
+		return false
+	}
 	r.setTimers(func(s *timers) { s.resting = true })
 	var release func() bool
 	wake := func() {

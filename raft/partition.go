@@ -26,9 +26,10 @@ type PartitionConfig struct {
 	Voters []ServerID
 	Join   bool
 	Full   func() bool
-	// Room and Joining are as in GroupConfig.
-	Room    func(bytes int64) bool
-	Joining func() bool
+	// Room, Joining and SlowestWrite are as in GroupConfig.
+	Room         func(bytes int64) bool
+	Joining      func() bool
+	SlowestWrite func() time.Duration
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
 	// Learners is as in GroupConfig.
@@ -225,6 +226,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
 		Room:             cfg.Room,
 		Joining:          cfg.Joining,
+		SlowestWrite:     cfg.SlowestWrite,
 		Learners:         cfg.Learners,
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,
