@@ -1,12 +1,13 @@
 package replica
 
 import (
+	"sync/atomic"
+
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/raft"
-	"sync/atomic"
 )
 
 // Replicas are the partitions of which this node has a replica.

@@ -172,6 +172,11 @@ func (rs *Replicas) Serves(st *cluster.Stream) bool {
 	return true
 }
 
+// Lacks reports whether a replica of the stream is not open here, while other nodes may have records of its partition.
+func (rs *Replicas) Lacks(st *cluster.Stream) bool {
+	return rs.Clustered && st.Replicas > 1 && !rs.Serves(st)
+}
+
 // Arrived returns the partitions from which clients read. The caller must not change the map.
 func (ps *Set) Arrived() map[Key]*Partition {
 	all := ps.All()
@@ -237,6 +242,13 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 			}
 		}
 	}
+}
+
+// SlowestWrite is how long a write can take at the present speed of the disk. It tells a hung disk from a slow one, on
+// which elections and new connections would cost more than the wait.
+func (rs *Replicas) SlowestWrite() time.Duration {
+	const mostSyncs, limit = 10, 30 * time.Second
+	return min(mostSyncs*rs.disk.SyncTimes.Median(time.Now()), limit)
 }
 
 // WriteAge is how long the oldest write under way has been running. The write of a term or vote counts half,

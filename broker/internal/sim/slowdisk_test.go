@@ -66,6 +66,30 @@ func TestSlowDisksElectLeaders(t *testing.T) {
 	}
 }
 
+// A write that begins a new segment needs several syncs. No other node would serve the clients better.
+func TestSlowDisksKeepTheirClients(t *testing.T) {
+	w, c := busyCluster(t)
+	for _, m := range w.machines {
+		m.disk.SyncTime = 2 * time.Second
+	}
+	for range 6 { // the nodes learn how slow their disks are
+		w.succeeds("publish", time.Minute, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
+	}
+	for range 8 {
+		w.ok(c.PublishAsync(w.ctx, client.Message{Subject: "a", Key: []byte("k"), Value: make([]byte, 20<<10)}, nil), "publish")
+		w.await("ack", 25*time.Second, func() error {
+			for _, m := range w.machines {
+				if m.node().Stalled.Load() {
+					t.Fatalf("node %d sends its clients away", m.id)
+				}
+			}
+			ctx, cancel := context.WithTimeout(w.ctx, time.Millisecond)
+			defer cancel()
+			return c.Flush(ctx)
+		})
+	}
+}
+
 func TestSlowDisksLetNodesStart(t *testing.T) {
 	for _, sync := range []time.Duration{800 * time.Millisecond, 2 * time.Second} {
 		t.Run(fmt.Sprint("sync=", sync), func(t *testing.T) {
