@@ -151,6 +151,14 @@ func (s *Space) Borrow(bytes int64) bool {
 	return true
 }
 
+// RoomForLogs reports whether the node may create that many logs. They may take half of the free space above the last
+// quarter of the floor.
+func (dk *Disk) RoomForLogs(logs int) bool {
+	const firstGrowth, manifest = 64 << 10, 4 << 10
+	now := dk.State()
+	return now.Floor == 0 || int64(logs)*(min(firstGrowth, dk.Config().SegmentBytes)+manifest) <= (now.Free-now.Floor/4)/2
+}
+
 // Refusal is the error for a client whose request would use the disk.
 func (s *Space) Refusal() error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),

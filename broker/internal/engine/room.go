@@ -35,15 +35,8 @@ func (en *Engine) othersHaveDiskSpace(ctx context.Context, replicas uint8) bool 
 	return nodes > en.replicasOf(1, replicas)/2
 }
 
-// emptyLogsFit reports whether this node's share of new replicas takes at most half of its free space.
-func (en *Engine) emptyLogsFit(replicas int) bool {
-	const firstGrowth, manifest = 64 << 10, 4 << 10
-	mine := int64(replicas / max(len(en.Catalog.State().Nodes), 1))
-	return mine*(min(firstGrowth, en.Config().SegmentBytes)+manifest) <= en.disk.Space.Free.Load()/2
-}
-
 func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, more int) (known func(), err error) {
-	if en.disk.Space.Full.Load() && (!en.emptyLogsFit(more) || !en.othersHaveDiskSpace(ctx, replicas)) {
+	if en.disk.Space.Full.Load() && !en.othersHaveDiskSpace(ctx, replicas) {
 		return nil, en.disk.Space.Refusal()
 	}
 	limit := base.MaxPartitions(en.Config())

@@ -32,6 +32,10 @@ func (e loopListener) Updated(parts []*replica.Partition) {
 	e.server.EachLoopWait(func(l *Loop) { l.follow(parts) })
 }
 
+func (e loopListener) NotStarted(st *cluster.Stream) {
+	e.server.eachSession(func(s *session) { s.endSubscriptionsTo(st) })
+}
+
 func (e loopListener) Arrived(p *replica.Partition) {
 	e.server.eachSession(func(s *session) { s.subscribeAgain(p) })
 }

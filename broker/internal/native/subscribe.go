@@ -54,15 +54,21 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 // subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
 // position exists. More replicas can start meanwhile.
 func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
+	closed := s.server.notStarted(q) // before readable, so that no replica is in neither
 	all, err := s.server.readable(q)
 	if err != nil {
 		return err
 	}
 	lagging := slices.DeleteFunc(s.server.lagging(q, all), func(p *replica.Partition) bool { return confirmed[p] })
-	if len(lagging) == 0 {
+	if len(closed)+len(lagging) == 0 {
 		return s.subscribeHere(corr, q, all)
 	}
-	err = s.later(corr, func(ctx context.Context) error { return s.server.replicas.Confirm(ctx, lagging) }, func() {
+	err = s.later(corr, func(ctx context.Context) error {
+		if err := s.server.startStreams(ctx, closed); err != nil {
+			return err
+		}
+		return s.server.replicas.Confirm(ctx, lagging)
+	}, func() {
 		for _, p := range lagging {
 			confirmed[p] = true
 		}

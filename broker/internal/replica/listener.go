@@ -13,6 +13,8 @@ type Listener interface {
 
 	// Started says that partitions were opened.
 	Started(parts []*Partition)
+	// NotStarted says that some replicas of a stream could not be opened. Clients have to read it from other nodes.
+	NotStarted(st *cluster.Stream)
 	// Narrow says that the partitions of a stream are about to serve st. It returns when no client can read a record with a new subject
 	// without the right to it.
 	Narrow(parts []*Partition, st *cluster.Stream)

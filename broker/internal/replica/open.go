@@ -51,6 +51,9 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
 	}
 	err = rs.startPartitions(ctx, streamParallel, now)
+	if old, fresh := rs.closedPartitions(now); len(old)+len(fresh) > 0 && ctx.Err() == nil && rs.Lacks(now) {
+		rs.Hooks.Listener.NotStarted(now)
+	}
 	if err != nil && base.ToWire(err) == nil && now.Replicas > 2 {
 		rs.logFailedStart(st, err)
 		return nil
@@ -76,19 +79,39 @@ func (rs *Replicas) StartAll(ctx context.Context) error {
 	return rs.startPartitions(ctx, StartParallel, living...)
 }
 
+var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
+
+// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open.
+func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []int) {
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		switch at := &st.Partitions[i]; {
+		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at):
+		case rs.disk.Data.Exists(disk.PartitionDir(at.Group)):
+			withLog = append(withLog, i)
+		default:
+			withoutLog = append(withoutLog, i)
+		}
+	}
+	return withLog, withoutLog
+}
+
 // startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
 func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*cluster.Stream) error {
 	var mu sync.Mutex
 	started := make(map[Key]*Partition)
-	all := rs.Partitions.All()
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallel)
+	newLogs := 0
 	for _, st := range streams {
-		for i, meta := range st.Partitions {
-			key := Key{st.ID, uint32(i)}
-			if all[key] != nil || !rs.Holds(&meta) {
-				continue
-			}
+		numbers, fresh := rs.closedPartitions(st)
+		if len(fresh) > 0 && st.Replicas > 1 && !rs.disk.RoomForLogs(newLogs+len(fresh)) {
+			rs.logFailedStart(st, errNoRoomForLogs)
+			fresh = nil
+		}
+		newLogs += len(fresh)
+		for _, i := range append(numbers, fresh...) {
+			key, meta := Key{st.ID, uint32(i)}, st.Partitions[i]
 			g.Go(func() error {
 				return rs.Partitions.slot(gctx, func() error {
 					p, err := rs.startPartition(gctx, st, key.Number, &meta)

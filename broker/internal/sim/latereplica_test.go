@@ -5,13 +5,13 @@ package sim
 import (
 	"context"
 	"fmt"
+	"net"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
@@ -53,54 +53,85 @@ func (w *world) withLateReplica(m *machine, c *client.Client) (stream uint64) {
 	return stream
 }
 
-// The replica starts empty while the subscription waits for the leader of another partition.
-func TestReplicaStartsDuringSubscribe(t *testing.T) {
-	w := newCluster(t, 3)
-	w.create(&adminv1.Stream{Name: "a"})
-	m, c := w.machines[w.leader("a").id%3], w.connect()
-	late := w.withLateReplica(m, c)
-	conn := must(w.newHost().DialContext(w.ctx, m.address()))
-	w.ok(conn.SetDeadline(time.Now().Add(time.Minute)), "deadline")
-	expect := func(op wire.Op) { // one frame, and nothing after it
-		b := make([]byte, 4096)
-		b = b[:must(conn.Read(b))]
-		if f, size, err := wire.Decode(b, wire.MaxFrameLimit); err != nil || f.Op != op || size != len(b) {
-			t.Fatalf("got %q, want only %v", b, op)
-		}
-	}
-	hello := wire.Hello{MinVersion: 1, MaxVersion: 1, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}
-	must(conn.Write(hello.AppendTo([]byte(wire.Magic), 0)))
-	expect(wire.OpWelcome)
-
-	m.isolate()
-	q := wire.Subscribe{Filter: ">", Start: wire.Start{From: wire.FromNext}, Credit: 1 << 20,
-		Positions: []wire.Position{{Stream: late, Offset: 5}}}
-	must(conn.Write(q.AppendTo(nil, 2)))
-	time.Sleep(10 * time.Millisecond)
-	m.repair()
-	m.node().Replicas.StartMissing()
-	w.heal()
-	expect(wire.OpOK)
-	w.publishMore(c, "late", 1, ledger{})
-	expect(wire.OpRecords)
+// rawConn is a client that speaks the protocol itself, so it hides nothing that a node sends.
+type rawConn struct {
+	net.Conn
+	t      testing.TB
+	unread []byte
 }
 
-func TestReplicaStartsAfterSubscribe(t *testing.T) {
+func (w *world) subscribeRaw(m *machine, before func(), q wire.Subscribe) *rawConn {
+	c := &rawConn{Conn: must(w.newHost().DialContext(w.ctx, m.address())), t: w.t}
+	w.ok(c.SetDeadline(time.Now().Add(time.Minute)), "deadline")
+	hello := wire.Hello{MinVersion: 1, MaxVersion: 1, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}
+	must(c.Write(hello.AppendTo([]byte(wire.Magic), 0)))
+	c.expect(wire.OpWelcome)
+	before()
+	q.Filter, q.Credit = ">", 1<<20
+	must(c.Write(q.AppendTo(nil, 2)))
+	return c
+}
+
+// expect returns the body of the next frame.
+func (c *rawConn) expect(op wire.Op) []byte {
+	c.t.Helper()
+	for {
+		if f, size, err := wire.Decode(c.unread, wire.MaxFrameLimit); err == nil && size > 0 && size <= len(c.unread) {
+			if c.unread = c.unread[size:]; f.Op != op {
+				c.t.Fatalf("got %v %q, want %v", f.Op, f.Body, op)
+			}
+			return f.Body
+		}
+		b := make([]byte, 4096)
+		c.unread = append(c.unread, b[:must(c.Read(b))]...)
+	}
+}
+
+// A replica that starts is empty at first, and later gets the records before the subscription's start.
+func TestSubscribeBeforeTheReplicaStarts(t *testing.T) {
+	for _, from := range []string{"next", "position"} {
+		t.Run(from, func(t *testing.T) {
+			w := newCluster(t, 3)
+			m, c := w.machines[2], w.connect()
+			late := w.withLateReplica(m, c)
+			q := wire.Subscribe{Start: wire.Start{From: wire.FromNext}}
+			if from == "position" {
+				q = wire.Subscribe{Positions: []wire.Position{{Stream: late, Offset: 5}}}
+			}
+			conn := w.subscribeRaw(m, m.repair, q)
+			conn.expect(wire.OpOK)
+			w.publishMore(c, "late", 1, ledger{})
+			var got wire.RecordsHeader
+			if must(got.Decode(conn.expect(wire.OpRecords))); got.First != 5 {
+				t.Errorf("the records begin at offset %d, want 5", got.First)
+			}
+		})
+	}
+}
+
+// Subscriptions leave a node whose replica cannot start, whether they began before the stream or after it.
+func TestSubscriptionsLeaveAReplicaThatCannotStart(t *testing.T) {
 	w := newCluster(t, 3)
-	c := w.connect()
-	w.withLateReplica(w.machines[2], c)
-	got := make([][]uint64, 6) // the subscriptions take the followers in turn
-	for i := range got {
+	m, c := w.machines[2], w.connect()
+	var checks []func() error
+	subscribe := func(c *client.Client, want string) {
+		var got []uint64
 		s := must(c.Subscribe(w.ctx, "late", client.Window(1<<16)))
-		go s.Each(w.ctx, func(r client.Record) error { got[i] = append(got[i], r.Offset); return nil })
+		go s.Each(w.ctx, func(r client.Record) error { got = append(got, r.Offset); return nil })
+		checks = append(checks, func() error {
+			if fmt.Sprint(got) != want {
+				return fmt.Errorf("got the offsets %v, want %s", got, want)
+			}
+			return nil
+		})
+	}
+	subscribe(w.connectOnlyTo(m), "[0 1 2 3 4 5 6]")
+	w.withLateReplica(m, c)
+	for range 6 { // they take the followers in turn
+		subscribe(c, "[5 6]")
 	}
 	w.publishMore(c, "late", 2, ledger{})
-	w.heal()
-	w.await("recovery", time.Minute, w.settled)
-	time.Sleep(time.Second)
-	for _, offsets := range got {
-		if fmt.Sprint(offsets) != "[5 6]" {
-			t.Errorf("got the offsets %v, want [5 6]", offsets)
-		}
+	for _, check := range checks {
+		w.await("records", 5*time.Second, check)
 	}
 }

@@ -5,6 +5,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -65,19 +66,21 @@ func TestNoWaitForADeposedLeader(t *testing.T) {
 	})
 }
 
+// fill returns when the node knows that its disk is full.
+func (w *world) fill(m *machine) {
+	m.disk.Fill(minFree / 2)
+	w.await("full", patience, func() error {
+		if !m.node().Disk.Space.Full.Load() {
+			return errors.New("the node has room")
+		}
+		return nil
+	})
+}
+
 func TestNoWaitForAFullNode(t *testing.T) {
 	w := newCluster(t, 3)
 	c := w.connect()
-	fill := func(m *machine) {
-		m.disk.Fill(minFree / 2)
-		w.await("full", patience, func() error {
-			if !m.node().Disk.Space.Full.Load() {
-				return errors.New("the node has room")
-			}
-			return nil
-		})
-	}
-	fill(w.machines[0])
+	w.fill(w.machines[0])
 	for _, s := range []client.StreamConfig{{Name: "a", Replicas: 1, Partitions: 3}, {Name: "b", Replicas: 3}} {
 		w.succeeds("create", 5*time.Second, func(ctx context.Context) error {
 			_, err := c.CreateStream(ctx, s)
@@ -87,16 +90,34 @@ func TestNoWaitForAFullNode(t *testing.T) {
 	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
 	w.succeeds("publish", 5*time.Second, publishOne(c, "b"))
 
-	refused := func(s client.StreamConfig) {
-		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
-		defer cancel()
-		if _, err := c.CreateStream(ctx, s); !errors.Is(err, client.ErrOverloaded) {
-			t.Errorf("%s: got %v, want OVERLOADED", s.Name, err)
-		}
+	w.fill(w.machines[1])
+	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
+	defer cancel()
+	if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "c", Replicas: 3}); !errors.Is(err, client.ErrOverloaded) {
+		t.Errorf("with a full majority: got %v, want OVERLOADED", err)
 	}
-	refused(client.StreamConfig{Name: "more-logs-than-fit", Replicas: 3, Partitions: 50})
-	fill(w.machines[1])
-	refused(client.StreamConfig{Name: "full-majority", Replicas: 3})
+}
+
+// The empty logs of the stream need more space than the first node has left.
+func TestWideStreamSparesAFullNode(t *testing.T) {
+	for asked := range 2 {
+		t.Run(fmt.Sprint("asked=", asked+1), func(t *testing.T) {
+			w := newCluster(t, 3)
+			full, c, acked := w.machines[0], w.connectOnlyTo(w.machines[asked]), ledger{}
+			w.fill(full)
+			w.succeeds("create", 15*time.Second, func(ctx context.Context) error {
+				_, err := c.CreateStream(ctx, client.StreamConfig{Name: "a", Replicas: 3, Partitions: 50})
+				return err
+			})
+			w.publishMore(c, "a", 50, acked)
+			w.await("read", 0, func() error { return w.read(w.connectOnlyTo(full), "a", 50).covers(acked) })
+			if n := full.node(); n == nil || n.Err() != nil || n.Disk.State().Free < minFree/4 {
+				t.Fatal("the stream has used up the space of the full node")
+			}
+			w.heal()
+			w.await("recovery", time.Minute, w.settled)
+		})
+	}
 }
 
 // Nodes with and without a replica ask the leader of a partition just as it fails.
