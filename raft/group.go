@@ -384,10 +384,7 @@ func (g *Group) commitIndex() storage.Index {
 }
 
 // stalled reports whether the current write or sync has taken so long that this node must not send heartbeats.
-func (g *Group) stalled() bool {
-	age := g.cfg.Log.WriteAge()
-	return age > g.cfg.DiskStall && (g.cfg.SlowestWrite == nil || age > g.cfg.SlowestWrite())
-}
+func (g *Group) stalled() bool { return g.cfg.Log.WriteAge() > g.cfg.DiskStall }
 
 // snapshotSoon takes a snapshot in the background. Requests during a snapshot lead
 // to one more snapshot. raft's main goroutine calls it when a segment is full.

@@ -86,8 +86,6 @@ type GroupConfig struct {
 	MaxAppendEntries int
 	// DiskStall is how long one write may run before this node stops sending heartbeats. Default 5 s.
 	DiskStall time.Duration
-	// SlowestWrite, if set, returns how long a write can take at the present speed of the disk. That raises DiskStall.
-	SlowestWrite func() time.Duration
 
 	rule  entryRule    // decides how many records an entry holds; default commandRule
 	ready func(*Group) // called before any other goroutine learns of the group

@@ -26,10 +26,9 @@ type PartitionConfig struct {
 	Voters []ServerID
 	Join   bool
 	Full   func() bool
-	// Room, Joining and SlowestWrite are as in GroupConfig.
-	Room         func(bytes int64) bool
-	Joining      func() bool
-	SlowestWrite func() time.Duration
+	// Room and Joining are as in GroupConfig.
+	Room    func(bytes int64) bool
+	Joining func() bool
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
 	// Learners is as in GroupConfig.
@@ -226,7 +225,6 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
 		Room:             cfg.Room,
 		Joining:          cfg.Joining,
-		SlowestWrite:     cfg.SlowestWrite,
 		Learners:         cfg.Learners,
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,

@@ -43,9 +43,9 @@ func (l *Log) Append(entries []Entry, commit Index) error {
 	if err := l.checkSequence(entries); err != nil {
 		return err
 	}
-	l.writing.Store(sinceEpoch()) // for WriteAge; calling l.timed would allocate a closure
 	defer l.writing.Store(0)
 	for len(entries) > 0 {
+		l.writing.Store(sinceEpoch()) // for WriteAge; calling l.timed would allocate a closure
 		s, err := l.makeRoom(frameSize(len(entries[0].Payload)))
 		if err != nil {
 			return err
@@ -372,7 +372,7 @@ func (l *Log) writeHeader(s *segment) error {
 	if err := l.cfg.Syncs.sync(s.file); err != nil {
 		return err
 	}
-	return l.fs.SyncDir(l.dir)
+	return stepwise{l.fs, l}.SyncDir(l.dir)
 }
 
 // newSegment returns the segment that meta describes, with its file not open yet.

@@ -133,7 +133,7 @@ func (l *Log) writeSnapshot(s *Snapshot) (SnapshotInfo, error) {
 	if err := writeFile(l.fs, snapshotName(l.dir, info.file), b); err != nil {
 		return info, l.fail("write snapshot", err)
 	}
-	if err := l.fs.SyncDir(l.dir); err != nil {
+	if err := (stepwise{l.fs, l}).SyncDir(l.dir); err != nil {
 		return info, l.fail("sync directory of snapshot", err)
 	}
 	return info, nil

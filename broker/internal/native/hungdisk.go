@@ -16,7 +16,7 @@ const (
 // but a leader whose disk hangs cannot even learn that it is deposed, and its clients would wait for it.
 func (srv *Server) WatchWrites() {
 	for range srv.Every(time.Second) {
-		hangs := srv.replicas.WriteAge() > max(WriteStall, srv.replicas.SlowestWrite()) && len(srv.Catalog.State().Nodes) > 1
+		hangs := srv.replicas.WriteAge() > WriteStall && len(srv.Catalog.State().Nodes) > 1
 		if srv.Stalled.Swap(hangs) == hangs {
 			continue
 		}

@@ -9,8 +9,8 @@ import (
 const (
 	// loopAnswer is how long an event loop may take to answer. A loop never does anything long.
 	loopAnswer = time.Second
-	// WriteStall is how long a write to a log may take before the node is not ready. During a write, Raft sends heartbeats for at least
-	// that time (raft.GroupConfig.DiskStall).
+	// WriteStall is how long a write to a log may take before the node is not ready. During a write, Raft sends heartbeats for the same
+	// time (raft.GroupConfig.DiskStall).
 	WriteStall = 5 * time.Second
 )
 

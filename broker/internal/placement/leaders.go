@@ -61,11 +61,14 @@ func (pl *Placer) HandOver(ctx context.Context) {
 	all.Wait()
 }
 
+// mostSyncsPerWrite tells a hung disk from a slow one, on which elections would cost more than the wait for the write.
+const mostSyncsPerWrite = 10
+
 // HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its idle
 // groups would not elect another leader, because none of their own writes hangs.
 func (pl *Placer) HandOverWhileStalled() {
 	for range pl.Every(time.Second) {
-		if pl.Stalled.Load() {
+		if pl.Stalled.Load() && pl.replicas.WriteAge() > mostSyncsPerWrite*pl.disk.SyncTimes.Median(time.Now()) {
 			pl.HandOver(pl.Ctx)
 			pl.Pause(replica.TransferTime) // each failure is logged
 		}

@@ -207,7 +207,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
 		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux, rs.disk.Space.Full.Load, rs.MoveRate
-		cfg.Room, cfg.SlowestWrite = rs.disk.Space.Borrow, rs.SlowestWrite
+		cfg.Room = rs.disk.Space.Borrow
 		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
 		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost
 			cfg.Voters = meta.Servers

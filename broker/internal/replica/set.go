@@ -244,13 +244,6 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 	}
 }
 
-// SlowestWrite is how long a write can take at the present speed of the disk. It tells a hung disk from a slow one, on
-// which elections and new connections would cost more than the wait.
-func (rs *Replicas) SlowestWrite() time.Duration {
-	const mostSyncs, limit = 10, 30 * time.Second
-	return min(mostSyncs*rs.disk.SyncTimes.Median(time.Now()), limit)
-}
-
 // WriteAge is how long the oldest write under way has been running. The write of a term or vote counts half,
 // because it needs two syncs.
 func (rs *Replicas) WriteAge() time.Duration {

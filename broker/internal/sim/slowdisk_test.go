@@ -72,9 +72,6 @@ func TestSlowDisksKeepTheirClients(t *testing.T) {
 	for _, m := range w.machines {
 		m.disk.SyncTime = 2 * time.Second
 	}
-	for range 6 { // the nodes learn how slow their disks are
-		w.succeeds("publish", time.Minute, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
-	}
 	for range 8 {
 		w.ok(c.PublishAsync(w.ctx, client.Message{Subject: "a", Key: []byte("k"), Value: make([]byte, 20<<10)}, nil), "publish")
 		w.await("ack", 25*time.Second, func() error {
@@ -88,6 +85,17 @@ func TestSlowDisksKeepTheirClients(t *testing.T) {
 			return c.Flush(ctx)
 		})
 	}
+}
+
+func TestFailoverWhenASlowDiskHangs(t *testing.T) {
+	w, c := busyCluster(t)
+	publish := func(ctx context.Context) error { return publishEverywhere(ctx, c) }
+	w.machines[0].disk.SyncTime = 3 * time.Second
+	for range 8 {
+		w.succeeds("publish", time.Minute, publish)
+	}
+	w.machines[0].disk.Hung = true
+	w.succeeds("publish", *progressLimit, publish)
 }
 
 func TestSlowDisksLetNodesStart(t *testing.T) {
