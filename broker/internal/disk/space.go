@@ -151,12 +151,11 @@ func (s *Space) Borrow(bytes int64) bool {
 	return true
 }
 
-// RoomForLogs reports whether the node may create that many logs. They may take half of the free space above the last
-// quarter of the floor.
-func (dk *Disk) RoomForLogs(logs int) bool {
+// RoomForLogs reports whether a node may create that many logs. They may take the space above the floor, or half of that
+// above its last quarter.
+func (d DiskState) RoomForLogs(logs int, segmentBytes int64) bool {
 	const firstGrowth, manifest = 64 << 10, 4 << 10
-	now := dk.State()
-	return now.Floor == 0 || int64(logs)*(min(firstGrowth, dk.Config().SegmentBytes)+manifest) <= (now.Free-now.Floor/4)/2
+	return d.Floor == 0 || int64(logs)*(min(firstGrowth, segmentBytes)+manifest) <= max(d.Free-d.Floor, (d.Free-d.Floor/4)/2)
 }
 
 // Refusal is the error for a client whose request would use the disk.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -24,20 +25,35 @@ func (en *Engine) replicasOf(partitions int, replicas uint8) int {
 	return partitions * max(min(int(replicas), len(en.Catalog.State().Nodes)), 1)
 }
 
-// othersHaveDiskSpace reports whether the other nodes can store a majority of the replicas of a new partition.
-func (en *Engine) othersHaveDiskSpace(ctx context.Context, replicas uint8) bool {
-	nodes := 0
-	for id, s := range en.placer.Statuses(ctx, en.Catalog.State()) {
-		if id != en.Identity.Node && !s.DiskFull && s.DiskFree > s.DiskFloor {
-			nodes++
+// checkDiskSpace refuses new replicas if this node has no room for its share, and the other nodes cannot store a
+// majority of each partition either.
+func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas uint8, more int) error {
+	state, mine := en.Catalog.State(), en.disk.State()
+	share := more / max(len(state.Nodes), 1)
+	fits := func(d disk.DiskState) bool { return !d.Full && d.RoomForLogs(share, en.Config().SegmentBytes) }
+	if fits(mine) {
+		return nil
+	}
+	others := 0
+	for id, s := range en.placer.Statuses(ctx, state) {
+		theirs := disk.DiskState{Free: int64(s.DiskFree), Floor: int64(s.DiskFloor), Full: s.DiskFull || s.DiskFree <= s.DiskFloor}
+		if id != en.Identity.Node && fits(theirs) {
+			others++
 		}
 	}
-	return nodes > en.replicasOf(1, replicas)/2
+	switch {
+	case others > en.replicasOf(1, replicas)/2:
+		return nil
+	case mine.Full:
+		return en.disk.Space.Refusal()
+	}
+	return &wire.Error{Code: wire.CodeLimit, Message: fmt.Sprintf(
+		"the disks have no room for %d more partitions of stream %q on each node: free space, or use fewer partitions", share, stream)}
 }
 
 func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, more int) (known func(), err error) {
-	if en.disk.Space.Full.Load() && !en.othersHaveDiskSpace(ctx, replicas) {
-		return nil, en.disk.Space.Refusal()
+	if err := en.checkDiskSpace(ctx, stream, replicas, more); err != nil {
+		return nil, err
 	}
 	limit := base.MaxPartitions(en.Config())
 	en.roomMu.Lock()

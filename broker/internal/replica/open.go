@@ -51,9 +51,6 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
 	}
 	err = rs.startPartitions(ctx, streamParallel, now)
-	if old, fresh := rs.closedPartitions(now); len(old)+len(fresh) > 0 && ctx.Err() == nil && rs.Lacks(now) {
-		rs.Hooks.Listener.NotStarted(now)
-	}
 	if err != nil && base.ToWire(err) == nil && now.Replicas > 2 {
 		rs.logFailedStart(st, err)
 		return nil
@@ -79,25 +76,9 @@ func (rs *Replicas) StartAll(ctx context.Context) error {
 	return rs.startPartitions(ctx, StartParallel, living...)
 }
 
-var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
-
-// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open.
-func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []int) {
-	all := rs.Partitions.All()
-	for i := range st.Partitions {
-		switch at := &st.Partitions[i]; {
-		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at):
-		case rs.disk.Data.Exists(disk.PartitionDir(at.Group)):
-			withLog = append(withLog, i)
-		default:
-			withoutLog = append(withoutLog, i)
-		}
-	}
-	return withLog, withoutLog
-}
-
 // startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
 func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*cluster.Stream) error {
+	defer rs.noteFailedStarts(ctx, streams)
 	var mu sync.Mutex
 	started := make(map[Key]*Partition)
 	g, gctx := errgroup.WithContext(ctx)
@@ -105,7 +86,7 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	newLogs := 0
 	for _, st := range streams {
 		numbers, fresh := rs.closedPartitions(st)
-		if len(fresh) > 0 && st.Replicas > 1 && !rs.disk.RoomForLogs(newLogs+len(fresh)) {
+		if len(fresh) > 0 && st.Replicas > 1 && !rs.disk.State().RoomForLogs(newLogs+len(fresh), rs.Config().SegmentBytes) {
 			rs.logFailedStart(st, errNoRoomForLogs)
 			fresh = nil
 		}
@@ -237,6 +218,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		p.Raft.UseSeed(rs.seeding.backups.Partition(st.ID, number, log))
 	}
 	rs.Partitions.groups.Store(group, p)
+	rs.failedStarts.Delete(group)
 	p.Attached.Opened()
 	if !p.alone(rs.Self) || p.Joining.Load() {
 		if isNew && !cfg.Join && rs.peers.FirstUp(meta.Servers) == rs.Self && meta.Servers[0] != rs.Self {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -27,7 +28,8 @@ type Replicas struct {
 	Hooks       Hooks
 	damageFound chan struct{} // wakes RepairDamage
 
-	avoided atomic.Pointer[avoided] // see Avoid
+	avoided      atomic.Pointer[avoided] // see Avoid
+	failedStarts sync.Map                // the keys are groups; see noteFailedStarts
 }
 
 // New returns the Replicas of a node. It starts nothing.

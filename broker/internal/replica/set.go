@@ -172,11 +172,6 @@ func (rs *Replicas) Serves(st *cluster.Stream) bool {
 	return true
 }
 
-// Lacks reports whether a replica of the stream is not open here, while other nodes may have records of its partition.
-func (rs *Replicas) Lacks(st *cluster.Stream) bool {
-	return rs.Clustered && st.Replicas > 1 && !rs.Serves(st)
-}
-
 // Arrived returns the partitions from which clients read. The caller must not change the map.
 func (ps *Set) Arrived() map[Key]*Partition {
 	all := ps.All()

@@ -155,6 +155,9 @@ func (rs *Replicas) Leaves(at *cluster.Partition) bool {
 
 // reads reports whether clients read the partition here. p is this node's replica, or nil if it is not open.
 func (rs *Replicas) reads(at *cluster.Partition, p *Partition) bool {
+	if p == nil && rs.failedToStart(at) {
+		return false
+	}
 	return rs.Holds(at) && !slices.Contains(at.Joining, rs.Identity.Node) && (p == nil || !p.Joining.Load())
 }
 

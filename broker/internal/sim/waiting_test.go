@@ -111,6 +111,10 @@ func TestWideStreamSparesAFullNode(t *testing.T) {
 			})
 			w.publishMore(c, "a", 50, acked)
 			w.await("read", 0, func() error { return w.read(w.connectOnlyTo(full), "a", 50).covers(acked) })
+			w.succeeds("subscribe", 5*time.Second, func(ctx context.Context) error { // it asks the node for the leaders
+				_, err := w.connectOnlyTo(full).Subscribe(ctx, "a", client.FromNext())
+				return err
+			})
 			if n := full.node(); n == nil || n.Err() != nil || n.Disk.State().Free < minFree/4 {
 				t.Fatal("the stream has used up the space of the full node")
 			}
@@ -118,6 +122,24 @@ func TestWideStreamSparesAFullNode(t *testing.T) {
 			w.await("recovery", time.Minute, w.settled)
 		})
 	}
+}
+
+func TestStreamThatFitsNowhere(t *testing.T) {
+	w := newCluster(t, 3)
+	for _, m := range w.machines {
+		m.disk.Fill(2 * minFree)
+		w.await("look", patience, func() error {
+			if free := m.node().Disk.State().Free; free > 3*minFree {
+				return fmt.Errorf("%d bytes are free", free)
+			}
+			return nil
+		})
+	}
+	c := w.connect()
+	if _, err := c.CreateStream(w.ctx, client.StreamConfig{Name: "a", Partitions: 50}); !errors.Is(err, client.ErrLimit) {
+		t.Errorf("got %v, want LIMIT", err)
+	}
+	must(c.CreateStream(w.ctx, client.StreamConfig{Name: "a", Partitions: 2}))
 }
 
 // Nodes with and without a replica ask the leader of a partition just as it fails.

@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A replica can fail to start, above all on a full disk. Until StartMissing succeeds, clients use the other replicas.
+
+var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
+
+// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open.
+func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []int) {
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		switch at := &st.Partitions[i]; {
+		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at):
+		case rs.disk.Data.Exists(disk.PartitionDir(at.Group)):
+			withLog = append(withLog, i)
+		default:
+			withoutLog = append(withoutLog, i)
+		}
+	}
+	return withLog, withoutLog
+}
+
+// Lacks reports whether a replica of the stream is not open here, while other nodes may have records of its partition.
+func (rs *Replicas) Lacks(st *cluster.Stream) bool {
+	return rs.Clustered && st.Replicas > 1 && !rs.Serves(st)
+}
+
+// noteFailedStarts is called after an attempt to start the streams, with their locks.
+func (rs *Replicas) noteFailedStarts(ctx context.Context, streams []*cluster.Stream) {
+	for _, st := range streams {
+		if ctx.Err() != nil || !rs.CaughtUp.Load() || !rs.Lacks(st) {
+			continue
+		}
+		withLog, withoutLog := rs.closedPartitions(st)
+		closed := append(withLog, withoutLog...)
+		for _, i := range closed {
+			rs.failedStarts.Store(st.Partitions[i].Group, nil)
+		}
+		if len(closed) > 0 {
+			rs.Hooks.Listener.NotStarted(st)
+		}
+	}
+}
+
+func (rs *Replicas) failedToStart(at *cluster.Partition) bool {
+	_, failed := rs.failedStarts.Load(at.Group)
+	return failed
+}
