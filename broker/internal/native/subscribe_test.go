@@ -197,24 +197,16 @@ func TestWaitingReadersHoldNoSegment(t *testing.T) {
 	q.Receive(sub, 10)
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 	waits := func() bool {
-		found := make(chan bool, len(n.Server.Loops()))
-		for _, l := range n.Server.Loops() {
-			l.Post(func() {
-				for s := range l.Sessions() {
-					if sub, ok := s.Conversations()[sub].(*native.Subscription); ok {
-						c := sub.Cursors()[replica.Key{Stream: st.ID, Number: 0}]
-						found <- c.State() == native.CursorWaiting && !c.Cold() && !c.Reader().Holds()
-						return
-					}
+		found := false // only one loop has the subscription
+		n.Server.EachLoopWait(func(l *native.Loop) {
+			for s := range l.Sessions() {
+				if sub, ok := s.Conversations()[sub].(*native.Subscription); ok {
+					c := sub.Cursors()[replica.Key{Stream: st.ID, Number: 0}]
+					found = c.State() == native.CursorWaiting && !c.Cold() && !c.Reader().Holds()
 				}
-				found <- false
-			})
-		}
-		any := false
-		for range n.Server.Loops() {
-			any = <-found || any
-		}
-		return any
+			}
+		})
+		return found
 	}
 	for deadline := time.Now().Add(Patience); !waits(); {
 		if time.Now().After(deadline) {
