@@ -215,11 +215,17 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 	for _, l := range ps.Mux.Links() {
 		runs = runs || l.To == m.Server() && l.Up
 	}
-	if runs {
-		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-			"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
+	if !runs {
+		return nil
 	}
-	return nil
+	refusal := &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
+		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
+	ctx, cancel := context.WithTimeout(ctx, StatusTime)
+	defer cancel()
+	if ps.Ask(ctx, m.Server(), AskClock, nil, new(int64)) != nil { // a connection outlives a machine that has lost its power
+		refusal.Bits = wire.ErrorRetriable
+	}
+	return refusal
 }
 
 // countEvery is how often a running node adds one to its count of starts. So a copy of the data that was made while the node ran has a

@@ -162,3 +162,19 @@ func TestJoinWithSlowDisk(t *testing.T) {
 		m.kill()
 	}
 }
+
+// The other nodes have not noticed yet that their connections to the lost machine are dead.
+func TestReplaceRightAfterAPowerCut(t *testing.T) {
+	w := newCluster(t, 3)
+	lost := w.machines[2]
+	lost.cutPower()
+	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Replace = w.machines[0].address(), lost.id }
+	spare := w.addMachine()
+	spare.start()
+	w.await("replacement", 10*time.Second, func() error {
+		if got := w.machines[0].node().Catalog.State().Nodes[3].Address; got != spare.address() {
+			return fmt.Errorf("node 3 is at %s", got)
+		}
+		return nil
+	})
+}
