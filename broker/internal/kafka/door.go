@@ -66,7 +66,7 @@ func (d *Door) Start() {
 func (d *Door) DropWaiting() {
 	for key := range d.connected.Range {
 		if c := key.(*conn); c.waiting.Load() > 0 {
-			d.Requests.Go(c.hangUp) // with TLS, it writes
+			d.Requests.Go(c.hangUp) // closing a TLS connection can block
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 // subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
 // position exists. More replicas can start meanwhile.
 func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
-	closed := s.server.notStarted(q) // before readable, so that no replica is in neither
+	closed := s.server.notStarted(q) // before readable, which then has any replica that starts in between
 	all, err := s.server.readable(q)
 	if err != nil {
 		return err
