@@ -48,7 +48,29 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 			return err
 		}
 	}
-	return s.subscribeConfirmed(corr, q, make(map[*replica.Partition]bool))
+	confirmed := make(map[*replica.Partition]bool)
+	if !s.server.needsLatestCatalog(q) {
+		return s.subscribeConfirmed(corr, q, confirmed)
+	}
+	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
+		if err := s.server.Catalog.Confirm(ctx); !s.server.CutOff() {
+			return err
+		}
+		return nil // the node serves the records that it has, and then ends the subscription
+	})
+}
+
+// needsLatestCatalog reports whether the subscription could begin too early in a partition that this node does not know
+// yet. The node would take it for a later one, and read it from its first record.
+func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
+	if !srv.Clustered || len(q.Partitions) > 0 {
+		return false
+	}
+	streams := srv.Catalog.State().Streams
+	return q.Start.From != wire.FromFirst || slices.ContainsFunc(q.Positions, func(at wire.Position) bool {
+		st := streams[at.Stream]
+		return st == nil || int(at.Partition) >= len(st.Partitions)
+	})
 }
 
 // subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
@@ -63,15 +85,20 @@ func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed m
 	if len(closed)+len(lagging) == 0 {
 		return s.subscribeHere(corr, q, all)
 	}
-	err = s.later(corr, func(ctx context.Context) error {
+	for _, p := range lagging {
+		confirmed[p] = true // or the subscription ends
+	}
+	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
 		if err := s.server.startStreams(ctx, closed); err != nil {
 			return err
 		}
 		return s.server.replicas.Confirm(ctx, lagging)
-	}, func() {
-		for _, p := range lagging {
-			confirmed[p] = true
-		}
+	})
+}
+
+// subscribeAfter calls wait off the loop, and then subscribeConfirmed.
+func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool, wait func(context.Context) error) error {
+	err := s.later(corr, wait, func() {
 		err := s.authorize(auth.Read, "", q.Filter) // the rules may have changed
 		if err == nil {
 			err = s.subscribeConfirmed(corr, q, confirmed)

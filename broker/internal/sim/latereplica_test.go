@@ -93,20 +93,45 @@ func TestSubscribeBeforeTheReplicaStarts(t *testing.T) {
 		t.Run(from, func(t *testing.T) {
 			w := newCluster(t, 3)
 			m, c := w.machines[2], w.connect()
-			late := w.withLateReplica(m, c)
-			q := wire.Subscribe{Start: wire.Start{From: wire.FromNext}}
-			if from == "position" {
-				q = wire.Subscribe{Positions: []wire.Position{{Stream: late, Offset: 5}}}
-			}
-			conn := w.subscribeRaw(m, m.repair, q)
-			conn.expect(wire.OpOK)
-			w.publishMore(c, "late", 1, ledger{})
-			var got wire.RecordsHeader
-			if must(got.Decode(conn.expect(wire.OpRecords))); got.First != 5 {
-				t.Errorf("the records begin at offset %d, want 5", got.First)
-			}
+			q := afterFive(w.withLateReplica(m, c), from)
+			w.expectOnlyNewRecords(w.subscribeRaw(m, m.repair, q), c)
 		})
 	}
+}
+
+// expectOnlyNewRecords checks that a subscription begins after the first five records of the stream "late".
+func (w *world) expectOnlyNewRecords(conn *rawConn, c *client.Client) {
+	conn.expect(wire.OpOK)
+	w.publishMore(c, "late", 1, ledger{})
+	var got wire.RecordsHeader
+	if must(got.Decode(conn.expect(wire.OpRecords))); got.First != 5 {
+		w.t.Errorf("the records begin at offset %d, want 5", got.First)
+	}
+}
+
+// The node's disk pauses, so its catalog does not have the stream yet.
+func TestSubscribeBeforeTheNodeKnowsTheStream(t *testing.T) {
+	for _, from := range []string{"next", "position"} {
+		t.Run(from, func(t *testing.T) {
+			w := newCluster(t, 3)
+			m, c := w.machines[2], w.connectOnlyTo(w.machines[0])
+			m.disk.SyncTime = 3 * time.Second
+			late := must(c.CreateStream(w.ctx, client.StreamConfig{Name: "late", Replicas: 3})).ID
+			w.publishMore(c, "late", 5, ledger{})
+			conn := w.subscribeRaw(m, m.repair, afterFive(late, from))
+			if m.node().Catalog.State().Streams[late] != nil {
+				t.Fatal("the node knows the stream already")
+			}
+			w.expectOnlyNewRecords(conn, c)
+		})
+	}
+}
+
+func afterFive(stream uint64, from string) wire.Subscribe {
+	if from == "next" {
+		return wire.Subscribe{Start: wire.Start{From: wire.FromNext}}
+	}
+	return wire.Subscribe{Positions: []wire.Position{{Stream: stream, Offset: 5}}}
 }
 
 // Subscriptions leave a node whose replica cannot start, whether they began before the stream or after it.
