@@ -218,14 +218,14 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 	if !runs {
 		return nil
 	}
-	refusal := &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
 	ctx, cancel := context.WithTimeout(ctx, StatusTime)
 	defer cancel()
 	if ps.Ask(ctx, m.Server(), AskClock, nil, new(int64)) != nil { // a connection outlives a machine that has lost its power
-		refusal.Bits = wire.ErrorRetriable
+		return &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+			"node %d does not answer: it can be replaced when its connection has ended", node)}
 	}
-	return refusal
+	return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
+		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
 }
 
 // countEvery is how often a running node adds one to its count of starts. So a copy of the data that was made while the node ran has a
