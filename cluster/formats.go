@@ -37,6 +37,8 @@ const (
 	FormatCommits = 14 // offsets that clients commit without being members
 
 	FormatAges = 15 // age marks in partitions whose time is ahead of the clock
+
+	FormatRecovery = 16 // recovered partitions and known losses
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

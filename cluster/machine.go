@@ -27,13 +27,13 @@ import (
 //   - 11: quotas, revoked certificates; what formats.go lists
 //   - 12: the autopilot, new partitions that are spread over zones
 //   - 13: streams that remember ids for longer; what formats.go lists
-//   - 14, 15: what formats.go lists
+//   - 14 to 16: what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 15 // the newest
+	commandFormat = 16 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
