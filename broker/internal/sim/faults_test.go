@@ -13,9 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
@@ -136,26 +134,6 @@ func (m *machine) flipBit() bool {
 		}
 	}
 	return false
-}
-
-// restoreOldCopy copies the victim's disk, and returns to that copy the next time. If the cluster refuses the node, the
-// operator replaces it.
-func (r *trial) restoreOldCopy(*machine) {
-	m := r.victim
-	r.say("  it hits %d", m.id)
-	if m.cutPower(); r.oldCopy == nil {
-		r.oldCopy = new(m.disk.Snapshot())
-		return
-	}
-	m.disk.Restore(*r.oldCopy)
-	r.oldCopy = nil
-	m.mayExit = func(err error) bool {
-		refused := base.ErrorID(err) == explain.ClusterRefused
-		if refused {
-			m.loseDisk()
-		}
-		return refused || isDiskError(err)
-	}
 }
 
 // operate has an operator call the admin API of any node. The call may fail.
