@@ -48,6 +48,9 @@ type CatalogConfig struct {
 	Join  bool        // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
 	Full  func() bool // see raft.GroupConfig
 
+	// MaxFormat keeps the whole cluster from beginning to use a newer format. Default: no limit.
+	MaxFormat int
+
 	// Down returns the nodes that do not answer at present. New partitions get replicas there only if the others are too few. Default: none.
 	Down func() []uint64
 	// TooFull returns the nodes whose disks are too full, the fullest first. New partitions avoid them too, if Down is set. Default: none.
@@ -106,6 +109,7 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 		}
 		cfg.Fatal(err)
 	})
+	c.machine.current.maxFormat = cfg.MaxFormat
 	c.machine.nodesChanged = c.notifyNodesChanged
 	if cfg.AccessChanged != nil {
 		c.machine.accessChanged = cfg.AccessChanged

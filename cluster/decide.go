@@ -97,8 +97,11 @@ const rebalanceEnds = "the rebalance has ended"
 
 // obstacle returns what the autopilot has to wait for, or "".
 func (d *decider) obstacle() string {
-	if d.seen.Mixed || d.AllRead(FormatAutopilot) != nil {
+	if d.seen.Mixed || len(d.TooOldForMoves()) > 0 {
 		return "all nodes run the same version"
+	}
+	if d.AllRead(FormatAutopilot) != nil {
+		return "no node has the setting cluster.max-format"
 	}
 	if !d.operatorMoves() {
 		return ""

@@ -41,8 +41,8 @@ const (
 	FormatRecovery = 16 // recovered partitions and known losses
 )
 
-// AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is
-// cheap once the cluster uses the format (Catalog.Use).
+// AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade, or
+// the setting that holds the format back. It is cheap once the cluster uses the format (Catalog.Use).
 func (s *State) AllRead(format int) error {
 	if s.Uses(format) {
 		return nil
@@ -52,7 +52,7 @@ func (s *State) AllRead(format int) error {
 
 // Reads returns an error, as AllRead does, if the node at this address does not read the format.
 func (s *State) Reads(address string, format int) error {
-	if n := s.nodeAt(address); n != nil && n.announced() && n.Formats < format {
+	if n := s.nodeAt(address); n != nil && n.announced() && n.knows() < format {
 		return n.tooOld()
 	}
 	return nil
@@ -61,11 +61,17 @@ func (s *State) Reads(address string, format int) error {
 // Uses reports whether the cluster uses the format already. Nodes that cannot read it can then neither join nor return.
 func (s *State) Uses(format int) bool { return format <= s.Format }
 
-// readable returns an error if some node does not read the given format.
+// readable returns an error if some node does not read the given format, or holds it back.
 func (s *State) readable(format int) error {
+	if s.maxFormat != 0 && s.maxFormat < format && !s.Uses(format) { // a lone node is no member
+		return heldBack(format, s.maxFormat, "this node")
+	}
 	for _, n := range s.members() {
-		if n.Formats < format {
+		switch {
+		case n.knows() < format:
 			return n.tooOld()
+		case n.Formats < format && !s.Uses(format):
+			return heldBack(format, n.Formats, fmt.Sprint("node ", n.ID))
 		}
 	}
 	return nil
@@ -94,7 +100,7 @@ func (c *Catalog) Use(ctx context.Context, format int) error {
 // refuseOlder returns an error if cmd announces a node that cannot read what the cluster uses. Only the leader calls it: the result of a
 // command must be the same in all versions.
 func (s *State) refuseOlder(cmd *command) error {
-	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.Formats < s.Format {
+	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.knows() < s.Format {
 		return fmt.Errorf("%w: the cluster uses functions that the version of Tidewire on node %d.%d does not know: start that node with the version of the others",
 			raft.ErrRefused, cmd.Member.ID, cmd.Member.Incarnation)
 	}

@@ -368,6 +368,7 @@ func (m *machine) Snapshot() ([]byte, error) {
 // Restore implements raft.StateMachine.
 func (m *machine) Restore(data []byte) error {
 	s := newState()
+	s.maxFormat = m.current.maxFormat
 	if len(data) > 0 { // without a snapshot the machine starts empty
 		if err := json.Unmarshal(data, s); err != nil {
 			return fmt.Errorf("%w: its snapshot: %w", ErrCatalog, err)

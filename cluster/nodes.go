@@ -46,9 +46,9 @@ type Node struct {
 	Incarnation uint64 `json:"incarnation"` // counts the node's data directories: a replacement for a lost directory gets the next number
 	Address     string `json:"address"`     // where other nodes and clients connect; empty after another node has announced the same address
 	Boot        uint64 `json:"boot"`        // counts the starts of this incarnation, and the minutes that it has run
-	Run         string `json:"run"`         // identifies the latest start; empty until the node has announced itself
+	Run         string `json:"run"`         // identifies the latest start (NewRun); empty until the node has announced itself
 	Joined      int64  `json:"joined"`      // Unix ms
-	Formats     int    `json:"formats"`     // the newest catalog format that the node reads; 0 until it has announced itself
+	Formats     int    `json:"formats"`     // the newest catalog format that the node accepts; 0 until it has announced itself
 
 	// Since format 7. Operators set these; the node itself never changes them.
 	Drained   bool   `json:"drained,omitempty"`   // leads nothing and gets no new replicas
@@ -251,7 +251,7 @@ func (c *Catalog) refuseOvertaken(ctx context.Context, joiner *Node) error {
 }
 
 // Announce records a start of this node in the catalog. n must have ID, Incarnation, Address, Boot and Run. Formats is by default what this
-// version reads. The node may repeat the call.
+// version reads, up to CatalogConfig.MaxFormat. The node may repeat the call.
 //
 // Errors: those of NodeKnown; errors of package raft.
 func (c *Catalog) Announce(ctx context.Context, n Node) error {
@@ -266,6 +266,12 @@ func (c *Catalog) Announce(ctx context.Context, n Node) error {
 	}
 	if n.Formats == 0 {
 		n.Formats = commandFormat
+		if c.cfg.MaxFormat != 0 {
+			if err := c.Confirm(ctx); err != nil { // an older leader refuses less than the cluster uses
+				return err
+			}
+			n.Formats = max(c.cfg.MaxFormat, c.State().Format)
+		}
 	}
 	_, err := c.propose(ctx, command{Op: opAnnounce, Member: &n})
 	return err

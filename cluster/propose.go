@@ -103,6 +103,9 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	if err := c.State().readable(cmd.Format); err != nil {
 		return result{}, err
 	}
+	if err := c.refuseMoves(&cmd); err != nil {
+		return result{}, err
+	}
 	if cmd.checkOnly {
 		if err := c.Confirm(ctx); err != nil {
 			return result{}, err
@@ -195,6 +198,9 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 			raft.ErrRefused, c.cfg.Server, cmd.Op, cmd.Format)
 	}
 	if err := c.State().readable(cmd.Format); err != nil {
+		return fmt.Errorf("%w: %w", raft.ErrRefused, err)
+	}
+	if err := c.refuseMoves(&cmd); err != nil {
 		return fmt.Errorf("%w: %w", raft.ErrRefused, err)
 	}
 	if err := c.State().refuseOlder(&cmd); err != nil {

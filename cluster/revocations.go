@@ -152,6 +152,9 @@ func nameNodes(ids []uint64) string {
 // KeepsCertificate returns why the certificate of a node stays valid when the node leaves the cluster. It returns "" if the removal revokes it.
 func (s *State) KeepsCertificate(id uint64) (why string) {
 	if err := s.AllRead(FormatTeams); err != nil {
+		if limit := s.Rollback().Max; limit != 0 && limit < FormatTeams {
+			return "the setting cluster.max-format holds revocations back"
+		}
 		return "a node has a version of Tidewire that cannot revoke certificates"
 	}
 	n := s.Nodes[id]

@@ -32,6 +32,8 @@ type State struct {
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams
+
+	maxFormat int // CatalogConfig.MaxFormat of this node; it must not affect the result of a command
 }
 
 func newState() *State {

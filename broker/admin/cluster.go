@@ -100,11 +100,20 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 		return nil, err
 	}
 	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
+	out.DataFormat = dataFormat(s.cfg.Node.State().Rollback())
 	found := look.Why(diagnose.Target{}).Findings
 	if out.Problems, out.ProblemDetails = found.Problems(); r.WithFindings {
 		out.Findings = found.Serious().Proto()
 	}
 	return &adminv1.GetClusterResponse{Cluster: out}, nil
+}
+
+func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
+	out := &adminv1.DataFormat{Used: uint32(r.Used), Allowed: uint32(r.Allowed), MaxFormat: uint32(r.Max)}
+	for _, to := range r.To {
+		out.RollbackTo = append(out.RollbackTo, &adminv1.EarlierBuild{Name: to.Name, Format: uint32(to.Format)})
+	}
+	return out
 }
 
 func (n *Member) proto() *adminv1.Member {

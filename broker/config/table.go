@@ -100,6 +100,9 @@ var table = finish([]Setting{
 			"cluster when all of them are there. If there is a cluster, they join it, and a node that has lost its disk takes its old place"},
 	{Key: "cluster.move-rate", Kind: Bytes, Min: 64 << 10, Max: 1 << 40, None: true, field: func(c *Config) any { return &c.MoveRate },
 		Doc: "`N` bytes a second that new replicas get from the node. Records that are published meanwhile do not count"},
+	{Key: "cluster.max-format", Kind: Count, Max: 1 << 16, field: func(c *Config) any { return &c.MaxFormat },
+		Doc: "newest data format `N` that the cluster may use, 0 for no limit. It keeps a rollback possible after an upgrade: " +
+			"features that need a newer format are refused while any node has this setting"},
 
 	{Key: "node.zone", Kind: Text, None: true, field: func(c *Config) any { return &c.Zone },
 		Doc: "`NAME` of the zone or rack in which the node runs. The replicas of a partition go to different zones. Without it, the node counts as a zone of its own"},

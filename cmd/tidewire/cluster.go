@@ -45,6 +45,8 @@ type clusterJSON struct {
 	Rebalancing bool       `json:"rebalancing" doc:"the cluster is spreading its replicas evenly"`
 	Moves       []moveJSON `json:"moves" doc:"partitions whose replicas are moving now"`
 	Left        workJSON   `json:"left" doc:"what is left to move, including what has not begun yet"`
+
+	DataFormat *dataFormatJSON `json:"data_format,omitempty" doc:"the data format, and whether a rollback is possible; missing if the node that was asked is too old to tell"`
 }
 
 // settled reports whether there is no problem, nothing moves and no node is leaving.
@@ -80,8 +82,8 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Use: "status", Aliases: []string{"show", "ls"}, Short: "Show the nodes and any problems",
 		Long: `Show every node of the cluster: whether the node answers, its role in the catalog of
 streams, how many partitions it leads and stores, and how many records its replicas still
-lack. Below the nodes, the command lists the replicas that are moving, and the problems and
-warnings that tidewire why finds.
+lack. Below the nodes, the command shows their versions, whether a rollback is possible, the
+replicas that are moving, and the problems and warnings that tidewire why finds.
 
 With --wait, the command asks again until all nodes work and have their records, and
 everything has moved. It fails if that takes longer. It does not wait for consumers, or for
@@ -147,6 +149,7 @@ func (cn *connection) clusterStatus(ctx context.Context, findings bool) (j clust
 func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) clusterJSON {
 	j := clusterJSON{ID: c.GetId(), Quorum: c.GetQuorum(), Nodes: []memberJSON{}, Problems: append([]string{}, c.GetProblems()...),
 		Findings: diagnose.FindingsOf(c.GetFindings()), Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moves.GetMoves()), Left: toWorkJSON(moves.GetLeft())}
+	j.DataFormat = toDataFormatJSON(c.GetDataFormat())
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
 			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow}
@@ -220,6 +223,7 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 		rows = append(rows, row)
 	}
 	a.headed(rows)
+	fmt.Fprint(a.out, describeVersions(c))
 	a.showMoves(c.Moves, &c.Left)
 	if a.showFindings(c.Findings, wide); len(c.Findings) == 0 {
 		for _, p := range c.Problems {

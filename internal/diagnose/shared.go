@@ -22,6 +22,7 @@ func (s *Snapshot) examineShared(found *Findings) {
 			because("That of node %d is ahead of that of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
 			do("Set them by NTP.")
 	}
+	s.examineVersions(found)
 	for _, text := range s.Others {
 		found.add(levelWarning, "other", "cluster", "%s", text).unsettling()
 	}

@@ -45,6 +45,8 @@ type NodeFacts struct {
 	GivenUp bool // by a recovery; no new node has replaced it yet
 	Revoked bool // the last certificate that it has told the cluster
 
+	DelaysMoves bool // replicas have to move, and its version is too old for that
+
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
 	Hears        []uint64 // those of which it has heard just now
 	Starting     bool     // it has not caught up since its start

@@ -76,6 +76,9 @@ type Config struct {
 	// MoveRate is how many bytes a second the node sends to new replicas, which get all data of their partitions. What is published meanwhile
 	// comes on top. Default 50 MiB; -1: no limit.
 	MoveRate int64
+	// MaxFormat keeps the whole cluster from beginning to use a newer data format, so that a rollback stays possible.
+	// From cluster.LeastMaxFormat to cluster.NewestFormat. Default: no limit.
+	MaxFormat int
 	// Zone names the place that may fail as a whole and in which the node runs, such as a rack or an availability zone. The replicas of a
 	// partition go to different zones. At most 63 letters, digits, '.', '_' and '-'. Default: none; then the node counts as a zone of its own.
 	Zone string
@@ -385,6 +388,9 @@ func (c Config) Validate() error {
 	}
 	if c.MoveRate < -1 {
 		bad("MoveRate", "move rate %d is below -1, which means no limit", c.MoveRate)
+	}
+	if c.MaxFormat != 0 && (c.MaxFormat < cluster.LeastMaxFormat || c.MaxFormat > cluster.NewestFormat) {
+		bad("MaxFormat", "data format %d is not between %d and %d", c.MaxFormat, cluster.LeastMaxFormat, cluster.NewestFormat)
 	}
 	if err := cluster.ValidZone(c.Zone); err != nil {
 		bad("Zone", "%v", err)

@@ -48,7 +48,7 @@ type Env struct {
 	Catalog     *cluster.Catalog
 	CatalogOpen chan struct{} // closed when the catalog is open
 	CaughtUp    atomic.Bool   // the node has known the latest catalog since its start
-	usingFormat atomic.Bool   // useFormat runs
+	usingFormat atomic.Int64  // the newest format for which useFormat was started
 
 	Draining  atomic.Bool // the node stops
 	Stalled   atomic.Bool // a write hangs, and clients are sent to other nodes

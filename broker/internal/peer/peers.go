@@ -2,8 +2,6 @@ package peer
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -101,9 +99,7 @@ func (ps *Peers) Start() {
 	if ps.Secret == "" {
 		return
 	}
-	name := make([]byte, 8)
-	_, _ = rand.Read(name) // never fails: crypto/rand
-	ps.run = hex.EncodeToString(name)
+	ps.run = cluster.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
 	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Group, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
 }

@@ -80,6 +80,8 @@ func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) 
 			}
 			if p.Target != nil {
 				now = append(now, pl.moving(state, st, i, on))
+			} else if m, waits := waitingMove(state, st, i, targets[p.Group]); waits && len(now) < cluster.MovesAtOnce {
+				now = append(now, m)
 			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
 				now = append(now, admin.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
 			}
@@ -152,12 +154,7 @@ func MustLead(state *cluster.State, replicas map[uint64]GroupReplicas) map[uint6
 // moving describes the move of a partition.
 func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) admin.Move {
 	p := &st.Partitions[number]
-	m := admin.Move{Stream: st, Partition: number}
-	for _, node := range p.Nodes {
-		if !slices.Contains(p.Target, node) {
-			m.From = append(m.From, node)
-		}
-	}
+	m := admin.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
 	for _, node := range p.Target {
 		if on.copied(p, node) {
 			continue
@@ -170,6 +167,10 @@ func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, o
 		if _, answers := on[node]; !answers && m.WaitsFor == "" && state.Nodes[node] != nil {
 			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node, state.Nodes[node].Address)
 		}
+	}
+	err := state.MoveWaits(cluster.Move{Group: p.Group, Target: p.Target})
+	if err != nil && slices.ContainsFunc(m.To, func(id uint64) bool { return on[id].Leader == "" }) {
+		m.WaitsFor = err.Error()
 	}
 	if on.Leader() == "" {
 		m.WaitsFor = "the partition has no leader: start the nodes that do not answer"

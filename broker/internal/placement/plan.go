@@ -56,6 +56,7 @@ func (pl *Placer) plan(even *time.Time) error {
 	}
 	state := pl.Catalog.State()
 	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), cluster.MovesAtOnce, pl.NodesDown()...)
+	moves = slices.DeleteFunc(moves, func(m cluster.Move) bool { return state.MoveWaits(m) != nil })
 	if len(moves) > 0 {
 		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
 			return err

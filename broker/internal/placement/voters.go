@@ -162,6 +162,10 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 		return true, nil
 	}
 	group, wanted := p.Raft.Group(), ServersOf(state, at)
+	if voters, learners, paused := pausedMembers(state, at, group.Members()); paused {
+		_, err := group.Reconcile(ctx, voters, learners)
+		return true, err
+	}
 	settled, err := group.Reconcile(ctx, wanted, nil)
 	if err != nil || !settled {
 		return err == nil && pl.waitsForNode(group, wanted), err

@@ -130,7 +130,9 @@ type Cluster struct {
 	// The same problems, for programs.
 	ProblemDetails []*Problem `protobuf:"bytes,6,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
 	// All problems and warnings, also those of streams and consumers, as FindingService.Examine returns them. Only with with_findings.
-	Findings      []*Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
+	// The data format, and whether a rollback is possible. Absent if the node that answers is too old to tell.
+	DataFormat    *DataFormat `protobuf:"bytes,8,opt,name=data_format,json=dataFormat,proto3" json:"data_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +216,141 @@ func (x *Cluster) GetFindings() []*Finding {
 	return nil
 }
 
+func (x *Cluster) GetDataFormat() *DataFormat {
+	if x != nil {
+		return x.DataFormat
+	}
+	return nil
+}
+
+// DataFormat says which builds can read the data of a cluster. Formats are numbered, and a build reads all up to its own.
+type DataFormat struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest format that the cluster has written.
+	Used uint32 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
+	// The newest format that it may write. Old nodes and the setting cluster.max-format limit it.
+	Allowed uint32 `protobuf:"varint,2,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	// The lowest cluster.max-format of the nodes. 0 if no node holds formats back.
+	MaxFormat uint32 `protobuf:"varint,3,opt,name=max_format,json=maxFormat,proto3" json:"max_format,omitempty"`
+	// The earlier builds to which a rollback is possible, newest first.
+	RollbackTo    []*EarlierBuild `protobuf:"bytes,4,rep,name=rollback_to,json=rollbackTo,proto3" json:"rollback_to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataFormat) Reset() {
+	*x = DataFormat{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataFormat) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataFormat) ProtoMessage() {}
+
+func (x *DataFormat) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataFormat.ProtoReflect.Descriptor instead.
+func (*DataFormat) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DataFormat) GetUsed() uint32 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *DataFormat) GetAllowed() uint32 {
+	if x != nil {
+		return x.Allowed
+	}
+	return 0
+}
+
+func (x *DataFormat) GetMaxFormat() uint32 {
+	if x != nil {
+		return x.MaxFormat
+	}
+	return 0
+}
+
+func (x *DataFormat) GetRollbackTo() []*EarlierBuild {
+	if x != nil {
+		return x.RollbackTo
+	}
+	return nil
+}
+
+// EarlierBuild is a build of Tidewire that the changelog lists.
+type EarlierBuild struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name in the changelog.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The newest data format that it reads.
+	Format        uint32 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlierBuild) Reset() {
+	*x = EarlierBuild{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlierBuild) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlierBuild) ProtoMessage() {}
+
+func (x *EarlierBuild) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlierBuild.ProtoReflect.Descriptor instead.
+func (*EarlierBuild) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EarlierBuild) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EarlierBuild) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
 // Finding is one thing that is wrong, or will be, with its cause and what helps.
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -237,7 +374,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -249,7 +386,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -262,7 +399,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Finding) GetLevel() string {
@@ -327,7 +464,7 @@ type Remedy struct {
 
 func (x *Remedy) Reset() {
 	*x = Remedy{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +476,7 @@ func (x *Remedy) String() string {
 func (*Remedy) ProtoMessage() {}
 
 func (x *Remedy) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +489,7 @@ func (x *Remedy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
 func (*Remedy) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Remedy) GetText() string {
@@ -384,7 +521,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -396,7 +533,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -409,7 +546,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Problem) GetKind() string {
@@ -474,7 +611,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +623,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +636,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Member) GetId() uint64 {
@@ -622,7 +759,7 @@ type GetActivityRequest struct {
 
 func (x *GetActivityRequest) Reset() {
 	*x = GetActivityRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +771,7 @@ func (x *GetActivityRequest) String() string {
 func (*GetActivityRequest) ProtoMessage() {}
 
 func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +784,7 @@ func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
 func (*GetActivityRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 // Rates and means are those of the last 10 to 15 seconds.
@@ -665,7 +802,7 @@ type GetActivityResponse struct {
 
 func (x *GetActivityResponse) Reset() {
 	*x = GetActivityResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +814,7 @@ func (x *GetActivityResponse) String() string {
 func (*GetActivityResponse) ProtoMessage() {}
 
 func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +827,7 @@ func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
 func (*GetActivityResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetActivityResponse) GetTime() *timestamppb.Timestamp {
@@ -757,7 +894,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +906,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +919,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodeActivity) GetNode() uint64 {
@@ -938,7 +1075,7 @@ type StreamActivity struct {
 
 func (x *StreamActivity) Reset() {
 	*x = StreamActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1087,7 @@ func (x *StreamActivity) String() string {
 func (*StreamActivity) ProtoMessage() {}
 
 func (x *StreamActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1100,7 @@ func (x *StreamActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamActivity.ProtoReflect.Descriptor instead.
 func (*StreamActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StreamActivity) GetName() string {
@@ -1066,7 +1203,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1215,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1228,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransferLeadershipRequest) GetStream() string {
@@ -1132,7 +1269,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1281,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1294,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TransferLeadershipResponse) GetMoved() uint32 {
@@ -1184,7 +1321,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1333,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1346,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Work) GetPartitions() uint32 {
@@ -1252,7 +1389,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1401,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1414,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DrainNodeRequest) GetNode() uint64 {
@@ -1307,7 +1444,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1456,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1469,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DrainNodeResponse) GetWork() *Work {
@@ -1361,7 +1498,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1510,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1523,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndrainNodeRequest) GetNode() uint64 {
@@ -1411,7 +1548,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1560,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1573,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 type RemoveNodeRequest struct {
@@ -1453,7 +1590,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1602,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1615,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveNodeRequest) GetNode() uint64 {
@@ -1517,7 +1654,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1666,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1679,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveNodeResponse) GetWork() *Work {
@@ -1578,7 +1715,7 @@ type KeepNodeRequest struct {
 
 func (x *KeepNodeRequest) Reset() {
 	*x = KeepNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1727,7 @@ func (x *KeepNodeRequest) String() string {
 func (*KeepNodeRequest) ProtoMessage() {}
 
 func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1740,7 @@ func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeRequest.ProtoReflect.Descriptor instead.
 func (*KeepNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeepNodeRequest) GetNode() uint64 {
@@ -1628,7 +1765,7 @@ type KeepNodeResponse struct {
 
 func (x *KeepNodeResponse) Reset() {
 	*x = KeepNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1640,7 +1777,7 @@ func (x *KeepNodeResponse) String() string {
 func (*KeepNodeResponse) ProtoMessage() {}
 
 func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1653,7 +1790,7 @@ func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeResponse.ProtoReflect.Descriptor instead.
 func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 type RebalanceRequest struct {
@@ -1668,7 +1805,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1817,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1830,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RebalanceRequest) GetStop() bool {
@@ -1720,7 +1857,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1732,7 +1869,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1745,7 +1882,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RebalanceResponse) GetWork() *Work {
@@ -1767,7 +1904,7 @@ type ListMovesRequest struct {
 
 func (x *ListMovesRequest) Reset() {
 	*x = ListMovesRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +1916,7 @@ func (x *ListMovesRequest) String() string {
 func (*ListMovesRequest) ProtoMessage() {}
 
 func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1792,7 +1929,7 @@ func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesRequest.ProtoReflect.Descriptor instead.
 func (*ListMovesRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListMovesRequest) GetStream() string {
@@ -1821,7 +1958,7 @@ type ListMovesResponse struct {
 
 func (x *ListMovesResponse) Reset() {
 	*x = ListMovesResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +1970,7 @@ func (x *ListMovesResponse) String() string {
 func (*ListMovesResponse) ProtoMessage() {}
 
 func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +1983,7 @@ func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesResponse.ProtoReflect.Descriptor instead.
 func (*ListMovesResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListMovesResponse) GetMoves() []*Move {
@@ -1888,7 +2025,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +2037,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2050,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Move) GetStream() string {
@@ -1980,7 +2117,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x11GetClusterRequest\x12#\n" +
 	"\rwith_findings\x18\x01 \x01(\bR\fwithFindings\"J\n" +
 	"\x12GetClusterResponse\x124\n" +
-	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\x9d\x02\n" +
+	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\xdd\x02\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12/\n" +
@@ -1988,7 +2125,20 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\bproblems\x18\x04 \x03(\tR\bproblems\x12 \n" +
 	"\vrebalancing\x18\x05 \x01(\bR\vrebalancing\x12C\n" +
 	"\x0fproblem_details\x18\x06 \x03(\v2\x1a.tidewire.admin.v1.ProblemR\x0eproblemDetails\x126\n" +
-	"\bfindings\x18\a \x03(\v2\x1a.tidewire.admin.v1.FindingR\bfindings\"\xc0\x01\n" +
+	"\bfindings\x18\a \x03(\v2\x1a.tidewire.admin.v1.FindingR\bfindings\x12>\n" +
+	"\vdata_format\x18\b \x01(\v2\x1d.tidewire.admin.v1.DataFormatR\n" +
+	"dataFormat\"\x9b\x01\n" +
+	"\n" +
+	"DataFormat\x12\x12\n" +
+	"\x04used\x18\x01 \x01(\rR\x04used\x12\x18\n" +
+	"\aallowed\x18\x02 \x01(\rR\aallowed\x12\x1d\n" +
+	"\n" +
+	"max_format\x18\x03 \x01(\rR\tmaxFormat\x12@\n" +
+	"\vrollback_to\x18\x04 \x03(\v2\x1f.tidewire.admin.v1.EarlierBuildR\n" +
+	"rollbackTo\":\n" +
+	"\fEarlierBuild\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06format\x18\x02 \x01(\rR\x06format\"\xc0\x01\n" +
 	"\aFinding\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -2148,88 +2298,92 @@ func file_admin_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_admin_v1_cluster_proto_rawDescData
 }
 
-var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),          // 0: tidewire.admin.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),         // 1: tidewire.admin.v1.GetClusterResponse
 	(*Cluster)(nil),                    // 2: tidewire.admin.v1.Cluster
-	(*Finding)(nil),                    // 3: tidewire.admin.v1.Finding
-	(*Remedy)(nil),                     // 4: tidewire.admin.v1.Remedy
-	(*Problem)(nil),                    // 5: tidewire.admin.v1.Problem
-	(*Member)(nil),                     // 6: tidewire.admin.v1.Member
-	(*GetActivityRequest)(nil),         // 7: tidewire.admin.v1.GetActivityRequest
-	(*GetActivityResponse)(nil),        // 8: tidewire.admin.v1.GetActivityResponse
-	(*NodeActivity)(nil),               // 9: tidewire.admin.v1.NodeActivity
-	(*StreamActivity)(nil),             // 10: tidewire.admin.v1.StreamActivity
-	(*TransferLeadershipRequest)(nil),  // 11: tidewire.admin.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 12: tidewire.admin.v1.TransferLeadershipResponse
-	(*Work)(nil),                       // 13: tidewire.admin.v1.Work
-	(*DrainNodeRequest)(nil),           // 14: tidewire.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),          // 15: tidewire.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),         // 16: tidewire.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),        // 17: tidewire.admin.v1.UndrainNodeResponse
-	(*RemoveNodeRequest)(nil),          // 18: tidewire.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 19: tidewire.admin.v1.RemoveNodeResponse
-	(*KeepNodeRequest)(nil),            // 20: tidewire.admin.v1.KeepNodeRequest
-	(*KeepNodeResponse)(nil),           // 21: tidewire.admin.v1.KeepNodeResponse
-	(*RebalanceRequest)(nil),           // 22: tidewire.admin.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),          // 23: tidewire.admin.v1.RebalanceResponse
-	(*ListMovesRequest)(nil),           // 24: tidewire.admin.v1.ListMovesRequest
-	(*ListMovesResponse)(nil),          // 25: tidewire.admin.v1.ListMovesResponse
-	(*Move)(nil),                       // 26: tidewire.admin.v1.Move
-	(*timestamppb.Timestamp)(nil),      // 27: google.protobuf.Timestamp
-	(*Disk)(nil),                       // 28: tidewire.admin.v1.Disk
-	(*durationpb.Duration)(nil),        // 29: google.protobuf.Duration
-	(*DiskForecast)(nil),               // 30: tidewire.admin.v1.DiskForecast
-	(*ConsumerForecast)(nil),           // 31: tidewire.admin.v1.ConsumerForecast
+	(*DataFormat)(nil),                 // 3: tidewire.admin.v1.DataFormat
+	(*EarlierBuild)(nil),               // 4: tidewire.admin.v1.EarlierBuild
+	(*Finding)(nil),                    // 5: tidewire.admin.v1.Finding
+	(*Remedy)(nil),                     // 6: tidewire.admin.v1.Remedy
+	(*Problem)(nil),                    // 7: tidewire.admin.v1.Problem
+	(*Member)(nil),                     // 8: tidewire.admin.v1.Member
+	(*GetActivityRequest)(nil),         // 9: tidewire.admin.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),        // 10: tidewire.admin.v1.GetActivityResponse
+	(*NodeActivity)(nil),               // 11: tidewire.admin.v1.NodeActivity
+	(*StreamActivity)(nil),             // 12: tidewire.admin.v1.StreamActivity
+	(*TransferLeadershipRequest)(nil),  // 13: tidewire.admin.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 14: tidewire.admin.v1.TransferLeadershipResponse
+	(*Work)(nil),                       // 15: tidewire.admin.v1.Work
+	(*DrainNodeRequest)(nil),           // 16: tidewire.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),          // 17: tidewire.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),         // 18: tidewire.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),        // 19: tidewire.admin.v1.UndrainNodeResponse
+	(*RemoveNodeRequest)(nil),          // 20: tidewire.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 21: tidewire.admin.v1.RemoveNodeResponse
+	(*KeepNodeRequest)(nil),            // 22: tidewire.admin.v1.KeepNodeRequest
+	(*KeepNodeResponse)(nil),           // 23: tidewire.admin.v1.KeepNodeResponse
+	(*RebalanceRequest)(nil),           // 24: tidewire.admin.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),          // 25: tidewire.admin.v1.RebalanceResponse
+	(*ListMovesRequest)(nil),           // 26: tidewire.admin.v1.ListMovesRequest
+	(*ListMovesResponse)(nil),          // 27: tidewire.admin.v1.ListMovesResponse
+	(*Move)(nil),                       // 28: tidewire.admin.v1.Move
+	(*timestamppb.Timestamp)(nil),      // 29: google.protobuf.Timestamp
+	(*Disk)(nil),                       // 30: tidewire.admin.v1.Disk
+	(*durationpb.Duration)(nil),        // 31: google.protobuf.Duration
+	(*DiskForecast)(nil),               // 32: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),           // 33: tidewire.admin.v1.ConsumerForecast
 }
 var file_admin_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.GetClusterResponse.cluster:type_name -> tidewire.admin.v1.Cluster
-	6,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
-	5,  // 2: tidewire.admin.v1.Cluster.problem_details:type_name -> tidewire.admin.v1.Problem
-	3,  // 3: tidewire.admin.v1.Cluster.findings:type_name -> tidewire.admin.v1.Finding
-	4,  // 4: tidewire.admin.v1.Finding.remedies:type_name -> tidewire.admin.v1.Remedy
-	27, // 5: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
-	28, // 6: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
-	27, // 7: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
-	9,  // 8: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
-	10, // 9: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
-	29, // 10: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
-	29, // 11: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
-	29, // 12: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
-	30, // 13: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
-	31, // 14: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
-	29, // 15: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
-	29, // 16: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
-	29, // 17: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
-	13, // 18: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	13, // 19: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	13, // 20: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
-	26, // 21: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
-	13, // 22: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
-	0,  // 23: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
-	7,  // 24: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
-	11, // 25: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
-	14, // 26: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
-	16, // 27: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
-	18, // 28: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
-	20, // 29: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
-	22, // 30: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
-	24, // 31: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
-	1,  // 32: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
-	8,  // 33: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
-	12, // 34: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
-	15, // 35: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
-	17, // 36: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
-	19, // 37: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
-	21, // 38: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
-	23, // 39: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
-	25, // 40: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
-	32, // [32:41] is the sub-list for method output_type
-	23, // [23:32] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	8,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
+	7,  // 2: tidewire.admin.v1.Cluster.problem_details:type_name -> tidewire.admin.v1.Problem
+	5,  // 3: tidewire.admin.v1.Cluster.findings:type_name -> tidewire.admin.v1.Finding
+	3,  // 4: tidewire.admin.v1.Cluster.data_format:type_name -> tidewire.admin.v1.DataFormat
+	4,  // 5: tidewire.admin.v1.DataFormat.rollback_to:type_name -> tidewire.admin.v1.EarlierBuild
+	6,  // 6: tidewire.admin.v1.Finding.remedies:type_name -> tidewire.admin.v1.Remedy
+	29, // 7: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
+	30, // 8: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
+	29, // 9: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
+	11, // 10: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
+	12, // 11: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
+	31, // 12: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
+	31, // 13: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
+	31, // 14: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
+	32, // 15: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
+	33, // 16: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
+	31, // 17: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
+	31, // 18: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
+	31, // 19: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
+	15, // 20: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	15, // 21: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	15, // 22: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
+	28, // 23: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
+	15, // 24: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
+	0,  // 25: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
+	9,  // 26: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
+	13, // 27: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
+	16, // 28: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
+	18, // 29: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
+	20, // 30: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
+	22, // 31: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
+	24, // 32: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
+	26, // 33: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
+	1,  // 34: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
+	10, // 35: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
+	14, // 36: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
+	17, // 37: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
+	19, // 38: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
+	21, // 39: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
+	23, // 40: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
+	25, // 41: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
+	27, // 42: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
+	34, // [34:43] is the sub-list for method output_type
+	25, // [25:34] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_cluster_proto_init() }
@@ -2244,7 +2398,7 @@ func file_admin_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_cluster_proto_rawDesc), len(file_admin_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
