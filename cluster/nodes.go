@@ -45,7 +45,7 @@ type Node struct {
 	ID          uint64 `json:"id"`
 	Incarnation uint64 `json:"incarnation"` // counts the node's data directories: a replacement for a lost directory gets the next number
 	Address     string `json:"address"`     // where other nodes and clients connect; empty after another node has announced the same address
-	Boot        uint64 `json:"boot"`        // counts the starts of this incarnation, and the minutes that it has run
+	Boot        uint64 `json:"boot"`        // counts the starts of this incarnation, and rises while it runs
 	Run         string `json:"run"`         // identifies the latest start (NewRun); empty until the node has announced itself
 	Joined      int64  `json:"joined"`      // Unix ms
 	Formats     int    `json:"formats"`     // the newest catalog format that the node accepts; 0 until it has announced itself
@@ -105,6 +105,9 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 	switch {
 	case n == nil && node != 0 && node <= s.LastNode:
 		return refuse(ErrNodeRemoved, "it has left the cluster, so this data directory can never be used again. "+
+			"To add the machine as a new node, start with an empty data directory and --join")
+	case n == nil && incarnation < s.LeastIncarnation:
+		return refuse(ErrNodeReplaced, "the cluster was recovered without it, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join")
 	case n == nil || incarnation > n.Incarnation:
 		return refuse(ErrUnknownNode, "this cluster does not know the node: start the node with an empty data directory and --join")

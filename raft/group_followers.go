@@ -23,6 +23,7 @@ type followers struct {
 	byServer  map[hraft.ServerID]*follower
 	calls     sync.WaitGroup // pushes, probes and early appends
 	pause     pushPause
+	witness   witness // of all terms
 
 	reads      atomic.Uint64 // numbers the reads that need a majority (group_readindex.go)
 	probeEnded chan struct{} // see nextProbeEnd; nil if nobody has asked for it
@@ -76,6 +77,7 @@ func (s *followers) forget(id hraft.ServerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byServer, id)
+	s.witness.forget(ServerID(id))
 }
 
 // lost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory until it comes back.
@@ -136,6 +138,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 	}
 	if req != nil && resp.Success {
 		f.matched, f.term = lastOf(req)
+		s.witness.note(ServerID(f.id), req.Term, f.matched)
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
 		f.noReaders = resp.NoRetryBackoff
 	}

@@ -76,6 +76,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := g.noteLeadersEnd(run, r); err != nil {
 			return nil, err
 		}
+		run.trans.followers.witness.note(ServerID(r.ID), r.Term, r.LeaderCommitIndex)
 		request = g.capped(r)
 		if isHeartbeat(r) {
 			deliver = run.deliverHeartbeat

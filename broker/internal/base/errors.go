@@ -151,7 +151,11 @@ func ToWire(err error) *wire.Error {
 		e := make(wire.CodeDenied, false)
 		e.Value = DeniedRemoved
 		return e
-	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrAddressTaken):
+	case errors.Is(err, cluster.ErrOldCopy):
+		e := make(wire.CodeDenied, false)
+		e.Value = DeniedOldCopy
+		return e
+	case errors.Is(err, cluster.ErrAddressTaken):
 		return make(wire.CodeDenied, false)
 
 	case errors.Is(err, cluster.ErrUnknownStream):
@@ -196,4 +200,5 @@ const (
 	DeniedReplaced = 1 // another node has taken its place
 	DeniedRemoved  = 2 // it has left the cluster
 	DeniedRevoked  = 3 // its certificate is revoked
+	DeniedOldCopy  = 4 // its data directory is an old copy
 )

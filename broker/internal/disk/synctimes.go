@@ -31,6 +31,13 @@ func (s *SyncTimes) add(ended time.Time, took time.Duration) {
 	s.next = (s.next + 1) % syncsKept
 }
 
+// Last returns when the latest sync ended; zero if there was none.
+func (s *SyncTimes) Last() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.latest[(s.next+syncsKept-1)%syncsKept].ended
+}
+
 // Median returns the median of the latest syncs, which a single slow one does not change. It is 0 if there were too few lately.
 func (s *SyncTimes) Median(now time.Time) time.Duration {
 	s.mu.Lock()

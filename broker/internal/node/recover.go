@@ -79,6 +79,9 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 	if err := recoverLogs(d, id, me, plan); err != nil {
 		return err
 	}
+	if err := d.Readmit(me.Boot); err != nil {
+		return err
+	}
 	if err := d.Fs.Remove(disk.RecoveringMark); err != nil {
 		return err
 	}

@@ -58,6 +58,7 @@ type Claim struct {
 	Run         string  `json:"run,omitempty"`  // names this start
 	Address     string  `json:"address,omitempty"`
 	Purpose     Purpose `json:"purpose,omitempty"`
+	Compares    bool    `json:"compares,omitempty"` // the node knows compareMemories
 	Nonce       []byte  `json:"nonce"`
 
 	Client *auth.Identity `json:"client,omitempty"` // with ForClient: whose connection it is
@@ -165,8 +166,10 @@ func sendAuth(c net.Conn, data []byte) error {
 }
 
 // readAuth reads an AUTH and returns its data. If an ERROR comes instead, readAuth returns it as the error.
-func readAuth(c net.Conn) ([]byte, error) {
-	f, err := readFrame(c, wire.MaxHelloFrame)
+func readAuth(c net.Conn) ([]byte, error) { return readAuthUpTo(c, wire.MaxHelloFrame) }
+
+func readAuthUpTo(c net.Conn, limit int) ([]byte, error) {
+	f, err := readFrame(c, limit)
 	if err != nil {
 		return nil, err
 	}

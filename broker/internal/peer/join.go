@@ -228,44 +228,12 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
 }
 
-// countEvery is how often a running node adds one to its count of starts. So a copy of the data that was made while the node ran has a
-// lower count, and the cluster refuses it if it is restored later.
-const countEvery = time.Minute
-
-// KeepCounting does this until the node stops.
-func (ps *Peers) KeepCounting() {
-	for range ps.Every(countEvery) {
-		if len(ps.Catalog.State().Nodes) < 2 {
-			continue // there is no other node that would notice
-		}
-		if err := ps.countAgain(); err != nil && ps.Ctx.Err() == nil {
-			ps.Log.Info("this node's count of starts could not be raised: the cluster may not notice if a copy of the data that is made now is restored later", zap.Error(err))
-		}
-	}
-}
-
-func (ps *Peers) countAgain() error {
-	boot, err := ps.disk.Data.CountStart()
-	if err != nil {
-		return err
-	}
-	me := ps.Member()
-	me.Boot = boot
-	ctx, cancel := context.WithTimeout(ps.Ctx, base.RequestTimeout)
-	defer cancel()
-	return ps.Catalog.Announce(ctx, me)
-}
-
 // Settle announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
-func (ps *Peers) Settle(ctx context.Context) (err error) {
+func (ps *Peers) Settle(ctx context.Context) error {
 	if !ps.Clustered {
 		return nil
 	}
-	defer func() {
-		if errors.Is(err, &wire.Error{Code: wire.CodeDenied}) {
-			err = errors.Join(err, ps.disk.Data.UncountStart(ps.Boot))
-		}
-	}()
+	ps.Requests.Go(ps.hearAll)
 	ps.listens.Store(true)
 	ps.Follow()
 	met := make(chan error, 1)
@@ -282,11 +250,16 @@ func (ps *Peers) Settle(ctx context.Context) (err error) {
 			wait = min(2*wait, base.RequestTimeout)
 		}
 		cancel()
-		refused := ps.refused()
-		if err == nil && !isReplaced(refused) {
+		if isOldCopy(err) {
+			return ps.bar(err)
+		}
+		if err := ps.barred(); err != nil {
+			return err
+		}
+		if err == nil {
 			break
 		}
-		if refused != nil {
+		if refused := ps.refused(); refused != nil {
 			if ps.isRemoved(refused) {
 				return ErrRemoved
 			}
@@ -316,7 +289,7 @@ func (ps *Peers) Settle(ctx context.Context) (err error) {
 	case <-time.After(meetTime):
 	case <-ctx.Done():
 	}
-	return nil
+	return ps.barred()
 }
 
 // votersTime is how long a node that joins waits until the catalog has all its voters.

@@ -33,6 +33,10 @@ type Peers struct {
 	run  string    // names this start of the process
 	Boot uint64    // the number of this start, see CountStart
 
+	starts  *disk.Starts
+	stamps  stamps
+	hearing *hearing
+
 	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
@@ -86,6 +90,9 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps := &Peers{Env: env, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
 		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
+	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
+	ps.hearing = newHearing()
+	Handle(ps, askStamp, ps.stamps.answer)
 	ps.detector = newDetector(ps)
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
@@ -113,7 +120,7 @@ func (ps *Peers) Member() cluster.Node {
 func (ps *Peers) Claim(what Purpose) Claim {
 	me := ps.Member()
 	return Claim{Cluster: ps.Identity.ClusterHex, Node: me.ID, Incarnation: me.Incarnation,
-		Boot: me.Boot, Run: me.Run, Address: me.Address, Purpose: what}
+		Boot: me.Boot, Run: me.Run, Address: me.Address, Purpose: what, Compares: true}
 }
 
 // dial connects to a server, at its latest address, for the requests of all groups.
@@ -123,6 +130,9 @@ func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 		return nil, fmt.Errorf("the address of node %s is not known", to)
 	}
 	c, theirs, err := ps.Reach(ctx, address, forRaft)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		ps.hearing.pass(ctx, to)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +160,9 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 		err = ps.checkClaim(&theirs, c.RemoteAddr())
 	} else {
 		ps.refusedBy(address, err, ps.expelled(&theirs, key, err))
+	}
+	if err == nil && mine.Purpose == forRaft {
+		err = ps.compareMemories(ctx, c, &theirs, true)
 	}
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
@@ -201,11 +214,9 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
 			"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node)}
 	}
-	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog. A node
-	// from before a recovery is never one of them.
-	state := ps.Catalog.State()
-	err := state.NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
-	mayBeNew := !ps.CaughtUp.Load() && errors.Is(err, cluster.ErrUnknownNode) && theirs.Incarnation > state.LeastIncarnation
+	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog.
+	err := ps.Catalog.State().NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
+	mayBeNew := !ps.CaughtUp.Load() && errors.Is(err, cluster.ErrUnknownNode)
 	if err != nil && !mayBeNew {
 		return err
 	}
@@ -223,15 +234,19 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	return nil
 }
 
-// refusedBy notes that another node refuses this one for good. It ends this node if that is removed, replaced or expelled.
+// refusedBy notes that another node refuses this one for good. It ends this node if that is removed, replaced, expelled or an old copy.
 func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	we, ok := errors.AsType[*wire.Error](err)
 	if !base.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
 		return
 	}
+	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
+	if isOldCopy(err) || isReplaced(err) {
+		_ = ps.bar(refusal)
+		return
+	}
 	ps.mu.Lock()
 	first := ps.refusal == nil
-	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
 	ps.refusal = refusal
 	ps.mu.Unlock()
 	if first {
@@ -241,7 +256,7 @@ func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	case !ps.CaughtUp.Load(): // Settle ends the start
 	case ps.isRemoved(err), expelled && deniedFor(err) == base.DeniedRemoved:
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
-	case isReplaced(err), expelled:
+	case expelled:
 		ps.Requests.Go(func() { ps.Fatal(base.RefusedByCluster(refusal)) })
 	}
 }
@@ -326,7 +341,9 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 	case forRaft:
 		ps.connected(from, theirs.Run)
 		defer ps.disconnected(from)
-		ps.Mux.Serve(c, from)
+		if ps.compareMemories(ps.Ctx, c, &theirs, false) == nil {
+			ps.Mux.Serve(c, from)
+		}
 	case forGossip:
 		ps.gossip.serve(c)
 	default:

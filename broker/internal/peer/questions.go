@@ -39,6 +39,7 @@ const (
 	AskPastPulse Question = 31 // nothing; the node's earlier figures for the console
 	AskPastSums  Question = 32 // console.Series; the node's earlier shares of it
 	AskReached   Question = 35 // nothing; the servers that the node reaches
+	askStamp     Question = 36 // stampNews; nothing
 	AskClients   Question = 45 // roster.Query; roster.Answer
 	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
 	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made

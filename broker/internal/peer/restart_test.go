@@ -45,8 +45,19 @@ func refusesOldCopy(t *testing.T, later func(t *testing.T, n, first *node.Node))
 		t.Fatal(err)
 	}
 	later(t, joined, first)
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: older}
-	InCluster(first)(&cfg)
+	wantRefusal(t, older, first)
+
+	StopNode(t, first) // if no other disk is left, the copy can still be recovered
+	if err := node.Recover(t.Context(), older, func(*node.Recovery) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	StartNode(t, t.TempDir(), InCluster(StartNode(t, older, InCluster(nil))))
+}
+
+func wantRefusal(t *testing.T, dir string, by *node.Node) {
+	t.Helper()
+	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir}
+	InCluster(by)(&cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	for attempt := range 3 { // a process manager may try again
@@ -92,11 +103,16 @@ func TestStartAfterRecoveryRefusesOldNodes(t *testing.T) {
 	}
 	survivor = StartNode(t, survivor.Disk.Data.Dir, InCluster(nil))
 	survivor.CaughtUp.Store(false)
-	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, cluster.ErrUnknownNode) {
-		t.Errorf("a node of the old cluster: got %v, want ErrUnknownNode", err)
+	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, cluster.ErrNodeReplaced) {
+		t.Errorf("a node of the old cluster: got %v, want ErrNodeReplaced", err)
 	}
 	claim.Incarnation += survivor.Catalog.State().LeastIncarnation
 	if err := survivor.Peers.CheckClaim(claim); err != nil {
 		t.Errorf("a node that has joined since the recovery: %v", err)
 	}
+
+	survivor.CaughtUp.Store(true)
+	wantRefusal(t, missed.Disk.Data.Dir, survivor)
+	StopNode(t, survivor)
+	wantRefusal(t, missed.Disk.Data.Dir, survivor) // the node remembers it
 }

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -59,10 +58,9 @@ var faults = map[string]func(*trial, *machine){
 	"autopilot": (*trial).switchAutopilot,
 }
 
-// someFaults chooses the faults of a seed. With few kinds, each comes often. oldcopy runs only on request: a node with
-// an old copy can vote before it reaches a node that knows better.
+// someFaults chooses the faults of a seed. With few kinds, each comes often.
 func someFaults() []string {
-	names := slices.DeleteFunc(namesOf(faults), func(name string) bool { return name == "oldcopy" })
+	names := namesOf(faults)
 	return append(sample(names, 2+rand.N(8)), pick("power", "blackout", "isolate"))
 }
 

@@ -85,6 +85,16 @@ func (n *Network) Heal() {
 	}
 }
 
+// Reconnect ends the cuts between two addresses.
+func (n *Network) Reconnect(a, b netip.Addr) {
+	defer n.lock()()
+	delete(n.cut, route{a, b})
+	delete(n.cut, route{b, a})
+	for _, c := range n.conns {
+		c.in.wakeLocked()
+	}
+}
+
 func (n *Network) lock() (unlock func()) {
 	n.mu.Lock()
 	return n.mu.Unlock

@@ -39,6 +39,7 @@ type world struct {
 	machines []*machine
 	clients  []*Host // the first one is the operator's
 	failures map[string]int
+	keepCut  func() // repeats the cuts that outlast heal; may be nil
 
 	// A test may change these before it adds machines. heal returns to the first two.
 	link      Link
@@ -83,7 +84,9 @@ func (w *world) boot(count int) {
 // heal ends all faults, and starts the nodes that are down.
 func (w *world) heal() {
 	w.say("heal")
-	w.net.Heal()
+	if w.net.Heal(); w.keepCut != nil {
+		w.keepCut()
+	}
 	w.net.SetLink(w.link)
 	for _, m := range w.machines {
 		m.repair()

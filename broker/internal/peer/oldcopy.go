@@ -1,0 +1,231 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// A node on an old copy of its disk has forgotten votes and entries, and only other nodes can tell. So before a
+// connection carries Raft requests, each node says what it remembers of the other one:
+//
+//	acceptor  AUTH (memory)
+//	dialler   AUTH (memory)
+//	both      AUTH (its own disk.Stamp), if its disk has all that the other one remembers
+//
+// A node whose disk lacks something marks its directory and ends. Older builds skip this exchange (Claim.Compares).
+
+// memory is what one node remembers of another.
+type memory struct {
+	Stamps []disk.Stamp           `json:"stamps"`
+	Synced map[uint64]raft.Synced `json:"synced,omitempty"` // by group; covers the time after the last stamp
+}
+
+// hearingTime is how long a node that starts waits for the memories of all others, before it votes with any of them.
+const hearingTime = time.Second
+
+// hearing is the state of the question whether this node runs on an old copy.
+type hearing struct {
+	heard chan raft.ServerID // gets the servers that have no objection, or do not run
+	over  chan struct{}      // closed when all are heard, or after hearingTime
+
+	once    sync.Once
+	barred  chan struct{} // closed when verdict is set
+	verdict error
+	marked  chan struct{} // closed when the directory has its mark, or that has failed
+}
+
+func newHearing() *hearing {
+	return &hearing{heard: make(chan raft.ServerID), over: make(chan struct{}), barred: make(chan struct{}), marked: make(chan struct{})}
+}
+
+// hearAll ends the hearing when all nodes of the catalog are heard, or after hearingTime.
+func (ps *Peers) hearAll() {
+	defer close(ps.hearing.over)
+	unheard := make(map[raft.ServerID]bool)
+	for _, server := range ps.Everyone(ps.Catalog.State())[1:] {
+		unheard[server] = true
+	}
+	for limit := time.After(hearingTime); len(unheard) > 0; {
+		select {
+		case server := <-ps.hearing.heard:
+			delete(unheard, server)
+		case <-limit:
+			return
+		case <-ps.Ctx.Done():
+			return
+		}
+	}
+}
+
+// pass notes that a server has no objection.
+func (h *hearing) pass(ctx context.Context, server raft.ServerID) {
+	select {
+	case h.heard <- server:
+	case <-h.over:
+	case <-ctx.Done():
+	}
+}
+
+// await returns nil when this node may exchange Raft requests.
+func (h *hearing) await(ctx context.Context) error {
+	select {
+	case <-h.over:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case <-h.barred:
+		return h.verdict
+	default:
+		return nil
+	}
+}
+
+// compareMemories follows the handshake of a connection for Raft. It returns nil if both nodes may use it.
+func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim, dialled bool) error {
+	if !theirs.Compares {
+		if dialled { // only then would an older build have said that it refuses this node
+			ps.hearing.pass(ctx, theirs.server())
+		}
+		return ps.hearing.await(ctx)
+	}
+	_ = c.SetDeadline(time.Now().Add(handshakeTime))
+	if !dialled {
+		if err := sendJSON(c, ps.memoryOf(theirs)); err != nil {
+			return err
+		}
+	}
+	var ofMe memory
+	if err := readJSON(c, &ofMe); err != nil {
+		return err
+	}
+	if what := ps.forgotten(&ofMe); what != "" {
+		return ps.bar(fmt.Errorf("this data directory is an old copy: node %d has seen %s. "+
+			"Put the newest data back, or start with an empty data directory and --join ... --replace %d", theirs.Node, what, ps.Identity.Node))
+	}
+	if dialled {
+		if err := sendJSON(c, ps.memoryOf(theirs)); err != nil {
+			return err
+		}
+	}
+	ps.hearing.pass(ctx, theirs.server())
+	if err := ps.hearing.await(ctx); err != nil {
+		return err
+	}
+	var now disk.Stamp
+	if err := errors.Join(sendJSON(c, ps.starts.Now()), readJSON(c, &now)); err != nil {
+		return err
+	}
+	ps.stamps.note(theirs.server(), now)
+	return c.SetDeadline(time.Time{})
+}
+
+func (ps *Peers) memoryOf(theirs *Claim) memory {
+	seen := ps.stamps.get(theirs.server())
+	m := memory{Stamps: []disk.Stamp{seen}, Synced: make(map[uint64]raft.Synced)}
+	if n := ps.MemberOf(theirs.server()); n != nil {
+		m.Stamps = append(m.Stamps, disk.Stamp{Run: n.Run, Count: n.Boot})
+	}
+	if seen.Run == theirs.Run {
+		return m // this run has passed before
+	}
+	for _, g := range ps.Groups.Groups() {
+		if synced, known := g.Witnessed(theirs.server()); known {
+			m.Synced[g.ID()] = synced
+		}
+	}
+	return m
+}
+
+// forgotten describes something in another node's memory that this node's disk lacks; "" if there is nothing.
+func (ps *Peers) forgotten(m *memory) string {
+	for _, seen := range m.Stamps {
+		if ps.starts.Lacks(seen) {
+			return fmt.Sprintf("a later state of this node (count %d of run %s)", seen.Count, seen.Run)
+		}
+	}
+	for id, synced := range m.Synced {
+		if g := ps.Groups.Group(id); g != nil && g.Forgot(synced) {
+			return fmt.Sprintf("this node store entry %d of group %d, which is missing now", synced.Index, id)
+		}
+	}
+	return ""
+}
+
+// isOldCopy reports whether the catalog of this node or of another one refuses this node as an old copy. Older builds
+// say that only in the text.
+func isOldCopy(refusal error) bool {
+	we, ok := errors.AsType[*wire.Error](refusal)
+	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == base.DeniedOldCopy ||
+		ok && we.Code == wire.CodeDenied && strings.Contains(we.Message, "restored from an old copy")
+}
+
+// bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. Settle or
+// EndIfBarred then ends the node. bar returns the error for that.
+func (ps *Peers) bar(why error) error {
+	h := ps.hearing
+	h.once.Do(func() {
+		defer close(h.marked)
+		h.verdict = base.RefusedByCluster(why)
+		close(h.barred)
+		ps.closeAccepted()
+		for _, l := range ps.Mux.Links() {
+			ps.Mux.Forget(l.To)
+		}
+		if err := ps.starts.MarkRefused(); err != nil {
+			ps.Log.Error("the data directory cannot be marked as refused: do not start a node on it again", zap.Error(err))
+		}
+	})
+	return h.verdict
+}
+
+// barred returns the error of bar, after the mark is stored; nil if the node is not barred.
+func (ps *Peers) barred() error {
+	select {
+	case <-ps.hearing.barred:
+		<-ps.hearing.marked
+		return ps.hearing.verdict
+	default:
+		return nil
+	}
+}
+
+// EndIfBarred ends a node that is barred after Settle. It runs until the node stops.
+func (ps *Peers) EndIfBarred() {
+	select {
+	case <-ps.hearing.marked:
+		ps.Fatal(ps.hearing.verdict)
+	case <-ps.Ctx.Done():
+	}
+}
+
+func sendJSON(c net.Conn, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return sendAuth(c, b)
+}
+
+// readJSON reads what sendJSON has sent. The other node must have proved the secret, because the frame may be large.
+func readJSON(c net.Conn, v any) error {
+	b, err := readAuthUpTo(c, wire.MaxFrameLimit)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, v)
+}

@@ -1,0 +1,71 @@
+package raft
+
+import (
+	"strings"
+	"sync"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Synced says that a server had synced its log up to an index while it was in a term. Raft removes such entries only
+// in a later term.
+type Synced struct {
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"`
+}
+
+// witness remembers what other servers have synced: a follower what it has acknowledged, and a leader what it has
+// declared committed. That outlasts the leadership, and shows if a server returns with an old copy of its disk.
+type witness struct {
+	mu sync.Mutex
+	of map[ServerID]*Synced
+}
+
+func (w *witness) note(server ServerID, term, index uint64) {
+	if index == 0 {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch s := w.of[server]; {
+	case s == nil:
+		if w.of == nil {
+			w.of = make(map[ServerID]*Synced)
+		}
+		w.of[ServerID(strings.Clone(string(server)))] = &Synced{term, index} // the clone keeps server off the heap
+	case term > s.Term || term == s.Term && index > s.Index:
+		*s = Synced{term, index}
+	}
+}
+
+func (w *witness) forget(server ServerID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.of, server)
+}
+
+// Witnessed returns what this replica knows another server to have synced.
+func (g *Group) Witnessed(server ServerID) (_ Synced, known bool) {
+	r := g.current()
+	if r == nil {
+		return Synced{}, false
+	}
+	w := &r.trans.followers.witness
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s := w.of[server]; s != nil {
+		return *s, true
+	}
+	return Synced{}, false
+}
+
+// Forgot reports whether this replica lacks entries that another one has Witnessed, and knows no reason for that, such
+// as corruption or a move.
+func (g *Group) Forgot(s Synced) bool {
+	r := g.current()
+	if doubt, _ := g.Doubt(); r == nil || doubt || g.cfg.Joining() {
+		return false
+	}
+	last := g.cfg.Log.Bounds().Last // before the term, which rises before a leader truncates the log
+	return last > 0 && last < storage.Index(s.Index) && g.cfg.Stable.Term() <= s.Term && g.current() == r
+}
