@@ -26,9 +26,16 @@ func (w *world) succeeds(what string, limit time.Duration, call func(context.Con
 	w.say("%s: %s took %.1f s", w.t.Name(), what, time.Since(began).Seconds())
 }
 
-// leaderOfCatalog returns the leader of a settled cluster.
+// leaderOfCatalog waits for the leader of a settled cluster. Its election may end after those of the partitions.
 func (w *world) leaderOfCatalog() *machine {
-	return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.node().Catalog.Leads() })]
+	leads := func(m *machine) bool { return m.node().Catalog.Leads() }
+	w.await("leader", 5*time.Second, func() error {
+		if !slices.ContainsFunc(w.machines, leads) {
+			return errors.New("the catalog has no leader")
+		}
+		return nil
+	})
+	return w.machines[slices.IndexFunc(w.machines, leads)]
 }
 
 // connectOnlyTo returns a Go client that has the address of one node.
