@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -44,6 +45,37 @@ func TestUpgrade(t *testing.T) {
 	}
 	v := r.finish()
 	report(t, "upgrade from the first version with clusters", r.journal, "%d records acknowledged, 0 lost", v.Acked)
+}
+
+// TestRollback upgrades all nodes under load with cluster.max-format, and returns them to the previous build.
+func TestRollback(t *testing.T) {
+	rng := rand.New(rand.NewPCG(harness.Seed(t), 32))
+	old, today := harness.Release(t, "c5d472e"), harness.Binary(t, harness.Plain)
+	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }}), rng, nil).startLoad()
+	ctx, c := harness.Context(t), harness.Connect(t, r.Addresses())
+	r.Tidewire("stream", "create", "fresh", "--replicas", "3")
+	restartAll := func(binary string, env ...string) {
+		for _, s := range r.Nodes {
+			r.await(1000)
+			s.Stop()
+			s.Use(binary)
+			s.UseEnv(append(env, harness.ClusterEnv()...))
+			s.Start()
+		}
+	}
+	restartAll(today, "TIDEWIRE_CLUSTER_MAX_FORMAT=14")
+	publishAndConsume(ctx, t, c, "after the upgrade")
+	r.Tidewire("stream", "edit", "fresh", "--replicas", "2", "--yes")
+	r.Tidewire("stream", "edit", "fresh", "--replicas", "3", "--yes")
+	r.Nodes[0].Kill()
+	r.Nodes[0].Start()
+	if status := r.Tidewire("cluster", "status", "--wait", "1m"); !strings.Contains(status, "rollback: possible to c5d472e, kept") {
+		t.Errorf("the status promises no rollback:\n%s", status)
+	}
+	restartAll(old)
+	publishAndConsume(ctx, t, c, "after the rollback")
+	restartAll(today)
+	report(t, "rollback to the previous build", r.journal, "%d records acknowledged, 0 lost", r.finish().Acked)
 }
 
 // publishAndConsume publishes a value, which must be the next one that a durable consumer gets.

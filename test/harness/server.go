@@ -123,6 +123,9 @@ func (s *Server) Dir() string { return s.dir }
 // Use has the next process run another program, for example one of Release.
 func (s *Server) Use(binary string) { s.binary = binary }
 
+// UseEnv replaces Config.Env from the next start on.
+func (s *Server) UseEnv(env []string) { s.env = env }
+
 // Start starts the process and waits for its ready line.
 func (s *Server) Start() {
 	s.t.Helper()
