@@ -52,7 +52,7 @@ func (s *State) AllRead(format int) error {
 
 // Reads returns an error, as AllRead does, if the node at this address does not read the format.
 func (s *State) Reads(address string, format int) error {
-	if n := s.nodeAt(address); n != nil && n.announced() && n.knows() < format {
+	if n := s.nodeAt(address); n != nil && n.announced() && n.Knows() < format {
 		return n.tooOld()
 	}
 	return nil
@@ -68,7 +68,7 @@ func (s *State) readable(format int) error {
 	}
 	for _, n := range s.members() {
 		switch {
-		case n.knows() < format:
+		case n.Knows() < format:
 			return n.tooOld()
 		case n.Formats < format && !s.Uses(format):
 			return heldBack(format, n.Formats, fmt.Sprint("node ", n.ID))
@@ -100,7 +100,7 @@ func (c *Catalog) Use(ctx context.Context, format int) error {
 // refuseOlder returns an error if cmd announces a node that cannot read what the cluster uses. Only the leader calls it: the result of a
 // command must be the same in all versions.
 func (s *State) refuseOlder(cmd *command) error {
-	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.knows() < s.Format {
+	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.Knows() < s.Format {
 		return fmt.Errorf("%w: the cluster uses functions that the version of Tidewire on node %d.%d does not know: start that node with the version of the others",
 			raft.ErrRefused, cmd.Member.ID, cmd.Member.Incarnation)
 	}

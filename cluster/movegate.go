@@ -15,7 +15,7 @@ const formatMoves = 16
 // wait, because it has a new name in Raft. So an operator can always get rid of an old node that is dead.
 func (s *State) TooOldForMoves() (old []uint64) {
 	for _, n := range s.staying() {
-		if n.knows() < formatMoves {
+		if n.Knows() < formatMoves {
 			old = append(old, n.ID)
 		}
 	}

@@ -40,7 +40,7 @@ func (s *State) Rollback() Rollback {
 		r.Allowed++
 	}
 	for _, n := range s.members() {
-		if n.knows() > n.Formats && (r.Max == 0 || n.Formats < r.Max) {
+		if n.Knows() > n.Formats && (r.Max == 0 || n.Formats < r.Max) {
 			r.Max = n.Formats
 		}
 	}
@@ -63,8 +63,8 @@ func NewRun(maxFormat int) string {
 	return fmt.Sprintf("%x/%d", name, commandFormat)
 }
 
-// knows returns the newest format of the node's version, even if the node holds it back.
-func (n *Node) knows() int {
+// Knows returns the newest format of the node's version, even if the node holds it back.
+func (n *Node) Knows() int {
 	_, suffix, _ := strings.Cut(n.Run, "/")
 	format, _ := strconv.Atoi(suffix) // 0 without a suffix
 	return max(format, n.Formats)

@@ -57,6 +57,7 @@ type Member struct {
 	Reachable           bool
 	Heard               time.Time // zero: never
 	Version             string    // empty: not known
+	NewestFormat        int       // that its build reads; 0: not known
 	Partitions, Leads   int
 	Votes               int    // not used: Survey has the replicas
 	Lag                 uint64 // records that its replicas lack, without those that are moving
@@ -119,7 +120,7 @@ func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
 func (n *Member) proto() *adminv1.Member {
 	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
 		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
-		Zone: n.Zone, Slow: n.Slow}
+		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat)}
 	if !n.Heard.IsZero() {
 		m.HeardTime = timestamppb.New(n.Heard)
 	}

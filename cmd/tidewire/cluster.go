@@ -72,6 +72,8 @@ type memberJSON struct {
 	Successor   uint64     `json:"successor,omitempty" doc:"the node that takes the replicas of a node that is leaving; missing if any node may take them"`
 	Version     string     `json:"version,omitempty" doc:"version of the node's software"`
 	Disk        *diskJSON  `json:"disk,omitempty" doc:"file system of the node's data directory"`
+
+	NewestFormat uint32 `json:"newest_format,omitempty" doc:"newest data format that the node's build reads; it tells builds with the same version apart"`
 }
 
 func (a *app) clusterStatusCommand() *cobra.Command {
@@ -152,7 +154,8 @@ func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) cluster
 	j.DataFormat = toDataFormatJSON(c.GetDataFormat())
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
-			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow}
+			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow,
+			NewestFormat: n.NewestFormat}
 		if n.HeardTime != nil {
 			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}

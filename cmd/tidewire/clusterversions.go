@@ -38,6 +38,9 @@ func describeVersions(c *clusterJSON) string {
 	nodes := make(map[string][]uint64)
 	for _, n := range c.Nodes {
 		version := cmp.Or(n.Version, "not known")
+		if n.NewestFormat != 0 {
+			version += fmt.Sprintf(" (reads format %d)", n.NewestFormat)
+		}
 		if nodes[version] == nil {
 			versions = append(versions, version)
 		}
