@@ -58,6 +58,10 @@ type Creation struct {
 	Quotas           []Quota
 	Revocations      []Revocation
 
+	// Marks returns where the partitions end now, by the ID of their stream. It returns nothing if no Consumed stream has
+	// removed a record since the last marks. nil: the marks stay.
+	Marks func(context.Context) (map[uint64][]Partition, error)
+
 	Full     bool // use no records of earlier backups
 	Parallel int  // partitions that are read at a time; default 4, each with ChunkBytes of memory
 	Rate     int  // bytes a second that are read at most; 0: no limit
@@ -109,6 +113,9 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		total += int64(j.part.End - min(j.from, j.part.End))
 	}
 	c.Progress.Total.Store(total)
+	if err := b.readConsumed(ctx, jobs); err != nil {
+		return nil, err
+	}
 	if err := each(ctx, c.Parallel, jobs, (*job).read); err != nil {
 		return nil, err
 	}
@@ -118,6 +125,9 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
 			m.Streams = append(m.Streams, c.Streams[i])
 		}
+	}
+	if slices.ContainsFunc(m.Streams, func(st Stream) bool { return len(st.Consumers()) > 0 }) {
+		m.Format = consumerFormat
 	}
 	faults, err := m.Verify(ctx, store, true, nil)
 	if err != nil {
@@ -230,12 +240,15 @@ func (j *job) reuse(ctx context.Context) error {
 	if before == nil && j.stream.Removals > 0 || before != nil && before.stream.Removals != j.stream.Removals { // older objects have removed records
 		return nil
 	}
-	var chunks []Chunk
+	var was Partition
 	if before != nil && j.number < len(before.stream.Partitions) {
-		chunks = before.stream.Partitions[j.number].Chunks
-		p.Lost = slices.Clone(before.stream.Partitions[j.number].Lost)
+		was = before.stream.Partitions[j.number]
 	}
-	chunks = slices.DeleteFunc(slices.Clone(chunks), func(c Chunk) bool { return c.End <= p.Start })
+	if was.Removals != p.Removals || before != nil && before.stream.Created != j.stream.Created { // they may have erased records
+		return nil
+	}
+	p.Lost = slices.Clone(was.Lost)
+	chunks := slices.DeleteFunc(slices.Clone(was.Chunks), func(c Chunk) bool { return c.End <= p.Start })
 	sizes, err := sizesOf(ctx, j.store, j.prefix)
 	if err != nil {
 		return err
@@ -244,8 +257,8 @@ func (j *job) reuse(ctx context.Context) error {
 		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
 		p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return n == 0 || r.First >= chunks[n-1].End })
 		chunks = chunks[:n]
-	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 { // an object does not say how many removals came before it
-		if chunks, err = j.leftOver(ctx, chunks, sizes); err != nil {
+	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 { // an object does not say how many removals came before it
+		if chunks, err = j.leftOver(ctx, chunks, sizes, was.End); err != nil {
 			return err
 		}
 	}
@@ -269,8 +282,9 @@ func (j *job) reuse(ctx context.Context) error {
 	return nil
 }
 
-// leftOver adds chunks that follow, and that a backup has left which did not end.
-func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int64) ([]Chunk, error) {
+// leftOver adds chunks that follow, and that a backup has left which did not end. It ignores those up to covered, where
+// the last backup ends: that one may have left them out because their records were erased.
+func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int64, covered uint64) ([]Chunk, error) {
 	end := j.part.Start
 	if n := len(chunks); n > 0 {
 		end = chunks[n-1].End
@@ -282,7 +296,7 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int
 		}
 		first, err1 := strconv.ParseUint(name[0], 10, 64)
 		last, err2 := strconv.ParseUint(name[1], 10, 64)
-		if err1 != nil || err2 != nil || first != end && !(len(chunks) == 0 && first <= end && last > end) {
+		if err1 != nil || err2 != nil || last <= covered || first != end && !(len(chunks) == 0 && first <= end && last > end) {
 			continue
 		}
 		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: object}, sizes[object])
@@ -461,6 +475,7 @@ func (j *job) read(ctx context.Context) error {
 		j.Progress.Done.Add(int64(max(min(got.Next, p.End), at) - at))
 		at, skipped = max(at, got.Next), false
 	}
+	j.from = p.End
 	return o.flush(ctx, p.End)
 }
 

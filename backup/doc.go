@@ -9,9 +9,12 @@
 //	lock-SUM-ROUND                                     exists while the command runs that has taken over an abandoned lock
 //
 // A backup first notes where each partition ends. Everything below these marks was acknowledged before, and nothing above them gets into the
-// backup, except records that replace older ones of their keys meanwhile. Then it reads what the store does not have yet, in objects of up to
+// backup, except records that replace older ones of their keys meanwhile, and the results of jobs that a work queue removes meanwhile.
+// Then it reads what the store does not have yet, in objects of up to
 // ChunkBytes. It checks that the store has each object with the right size, and writes the manifest last. So a backup exists as a whole or not
 // at all, and the next one uses the objects that a broken one has left. Backups share objects. Remove deletes those that no manifest names.
+//
+// The manifest has the consumers. They were saved before the marks, so they are never ahead of the records.
 //
 // Objects never change, and a manifest has the checksum of each. The numbers of clusters and streams are never used again, so a stream that was
 // deleted and created anew begins with objects of its own.
@@ -35,6 +38,7 @@ import (
 
 const (
 	manifestFormat = 1
+	consumerFormat = 2 // of a manifest with consumers, which an older version would restore without them
 	manifestPrefix = "backups/"
 	recordsPrefix  = "records/"
 	maxManifest    = 1 << 30
@@ -95,6 +99,12 @@ type Stream struct {
 	Partitions []Partition `json:"partitions"`
 	// Removals is that of ListErasures in the admin API, before the records were read. A backup with another number cannot use the objects of this one.
 	Removals uint64 `json:"removals,omitempty"`
+	// Created is when the stream was created or restored, in Unix ms. It is 0 if the cluster has not told Partition.Removals.
+	// A backup with another time cannot use the objects of this one, because it cannot know what was erased in between.
+	Created int64 `json:"created,omitempty"`
+
+	Consumed     bool `json:"consumed,omitempty"`      // the stream removes records when consumers have acked them
+	AllConsumers bool `json:"all_consumers,omitempty"` // Partitions have all consumers of the stream
 }
 
 // Partition has the records of a partition with offsets in [Start, End). Its first chunk may begin before Start.
@@ -103,6 +113,10 @@ type Partition struct {
 	End    uint64  `json:"end"`
 	Chunks []Chunk `json:"chunks,omitempty"`
 	Lost   []Range `json:"lost,omitempty"` // the cluster has no good copy of these records
+
+	Consumers []Consumer `json:"consumers,omitempty"`
+	// Removals is that of SavePartition in the admin API. It is like Stream.Removals, but also covers erasures.
+	Removals uint64 `json:"removals,omitempty"`
 }
 
 // Range is the offsets [First, End).
@@ -256,7 +270,7 @@ func Load(ctx context.Context, store objects.Store, id string) (*Manifest, error
 	if err := json.Unmarshal(s.Backup, m); err != nil {
 		return nil, fmt.Errorf("%w: the manifest of %s cannot be read: %w", ErrDamaged, id, err)
 	}
-	if m.Format != manifestFormat {
+	if m.Format != manifestFormat && m.Format != consumerFormat {
 		return nil, fmt.Errorf("%w (format %d)", ErrVersion, m.Format)
 	}
 	return m, nil

@@ -38,6 +38,8 @@ const (
 
 	FormatAges = 15 // age marks in partitions whose time is ahead of the clock
 
+	FormatBackups = 16 // consumers in backups, and erasures of which later backups learn
+
 	FormatRecovery = 16 // recovered partitions and known losses
 )
 

@@ -33,6 +33,12 @@ var access = map[string]auth.Action{
 
 	"/tidewire.admin.v1.StreamService/RestoreRecords": auth.CreateStream,
 
+	"/tidewire.admin.v1.BackupService/SavePartition":   auth.Describe,     // without the consumers that the caller may not see
+	"/tidewire.admin.v1.BackupService/RestoreConsumer": auth.CreateStream, // and the permissions that the consumer needs
+	"/tidewire.admin.v1.BackupService/AddCopy":         auth.Describe,     // and the permission to read
+	"/tidewire.admin.v1.BackupService/ListCopies":      auth.Describe,     // and the permission to erase
+	"/tidewire.admin.v1.BackupService/ForgetCopy":      auth.EraseRecords,
+
 	// The methods also ask for the right to read what the consumer reads.
 	"/tidewire.admin.v1.ConsumerService/ListConsumers":   auth.Describe,
 	"/tidewire.admin.v1.ConsumerService/GetConsumer":     auth.Describe,

@@ -103,6 +103,7 @@ type Config struct {
 	Cluster  Cluster                     // nil: ClusterService refuses its calls, and streams come without replicas
 	Access   adminv1.AccessServiceServer // nil: AccessService refuses its calls
 	Quotas   adminv1.QuotaServiceServer  // nil: QuotaService refuses its calls
+	Backups  adminv1.BackupServiceServer // nil: BackupService refuses its calls
 	Callers  Access                      // nil: Node.Authorize decides, tokens are ignored, and there is no audit log
 	Metrics  Metrics
 
@@ -165,6 +166,9 @@ func New(cfg Config) *Server {
 	if cfg.Quotas == nil {
 		cfg.Quotas = adminv1.UnimplementedQuotaServiceServer{}
 	}
+	if cfg.Backups == nil {
+		cfg.Backups = adminv1.UnimplementedBackupServiceServer{}
+	}
 	if cfg.Callers == nil {
 		cfg.Callers = byNode{cfg.Node}
 	}
@@ -194,6 +198,7 @@ func New(cfg Config) *Server {
 	s.grpc.RegisterService(s.reads(adminv1.ForecastService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), cfg.Quotas)
+	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), cfg.Backups)
 	s.grpc.RegisterService(s.reads(adminv1.AutopilotService_ServiceDesc), s)
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)

@@ -122,7 +122,11 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.EraseRecordsResponse{Erasures: erasuresToProto(begun)}, nil
+	copies, err := s.cfg.Backups.ListCopies(ctx, &adminv1.ListCopiesRequest{Name: r.Name, Subject: r.Subject})
+	if err != nil { // the erasure has begun nevertheless
+		copies = &adminv1.ListCopiesResponse{Partial: true}
+	}
+	return &adminv1.EraseRecordsResponse{Erasures: erasuresToProto(begun), Elsewhere: copies}, nil
 }
 
 // eraseAll calls Erase for this number of partitions.

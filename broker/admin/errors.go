@@ -127,8 +127,15 @@ func (s *Server) status(method string, request any, err error) error {
 
 // fieldOf is the field of the request that an error from another package is about.
 func fieldOf(request any, err error) string {
-	if _, ok := request.(*adminv1.RestoreRecordsRequest); ok {
+	switch request.(type) {
+	case *adminv1.RestoreRecordsRequest:
 		return "runs"
+	case *adminv1.RestoreConsumerRequest:
+		return "consumer"
+	case *adminv1.AddCopyRequest:
+		return "copy"
+	case *adminv1.ListCopiesRequest:
+		return "subject"
 	}
 	var name *wire.NameError
 	switch {

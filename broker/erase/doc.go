@@ -10,10 +10,11 @@
 // An erasure begins with a control entry of the partition, and ends with another one when no replica has its records any more. Both are
 // JSON objects:
 //
-//	{"begin": {"id": "…", "subject": ["…", "*"], "key": "…", "below": 4711}}
+//	{"begin": {"id": "…", "subject": ["…", "*"], "key": "…", "below": 4711}, "count": true}
 //	{"end": "…"}
 //	{"expire": true}
 //
+// With "count", the erasure changes "removals" in the snapshot, from which backups learn of it.
 // The third one notes that the partition has records that expire. Replicas of all others need not look for them.
 //
 // Records can also be removed by their offsets (package internal/offsets). That costs one entry, and any number may wait. The second command

@@ -22,6 +22,7 @@ var ErrFormat = errors.New("erase: unknown format")
 // command is one control entry. Exactly one field is set.
 type command struct {
 	Begin *Erasure `json:"begin,omitempty"`
+	Count bool     `json:"count,omitempty"` // only with Begin
 	End   string   `json:"end,omitempty"`
 	// Expire notes that the partition has records that expire.
 	Expire bool `json:"expire,omitempty"`
@@ -33,6 +34,9 @@ type command struct {
 
 // Begin returns the command that begins an erasure. If there is one with this ID, it changes nothing.
 func Begin(e *Erasure) []byte { return encode(command{Begin: e}) }
+
+// BeginCounted is Begin for an erasure that also changes Removals. Older versions cannot read this command.
+func BeginCounted(e *Erasure) []byte { return encode(command{Begin: e, Count: true}) }
 
 // End returns the command that ends an erasure. If there is none with this ID, it changes nothing.
 func End(id string) []byte { return encode(command{End: id}) }
@@ -86,9 +90,23 @@ type State struct {
 	removals uint64
 }
 
-// Removals returns a digest of all commands that have removed records by their offsets; 0 if there were none. A count would not do: after a
-// recovery, other commands can reach the same one.
+// Removals returns a digest of all commands that have removed records by their offsets, and of the counted
+// erasures; 0 if there were none. A count would not do: after a recovery, other commands can reach the same one.
 func (s *State) Removals() uint64 { return s.removals }
+
+// Revision is Removals, but has another value until the erasures have ended. Meanwhile, a replica that lags may still
+// serve their records, so a copy from that time may have them.
+func (s *State) Revision() uint64 {
+	if slices.ContainsFunc(s.erasures, func(e Erasure) bool { return len(e.Offsets) == 0 }) {
+		return s.removals + 1
+	}
+	return s.removals
+}
+
+func (s *State) countRemoval(data []byte) {
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, s.removals), data...))
+	s.removals = binary.BigEndian.Uint64(sum[:])
+}
 
 // Removed returns the removed records that no erasure has yet, and whether they have to leave the disks without delay.
 func (s *State) Removed() (records offsets.Set, soon bool) { return s.removed, s.soon }
@@ -130,13 +148,15 @@ func (s *State) Change(data []byte) (Change, error) {
 	switch {
 	case c.Begin != nil && at(c.Begin.ID) < 0:
 		s.erasures = append(slices.Clip(s.erasures), *c.Begin)
+		if c.Count { // without the subject and the key, because the digest outlasts the erasure
+			s.countRemoval(fmt.Append(nil, c.Begin.ID, c.Begin.Began))
+		}
 		return Change{Matched: len(c.Begin.Subject) > 0 || c.Begin.Key != ""}, nil
 	case c.End != "" && at(c.End) >= 0:
 		s.erasures = slices.Concat(s.erasures[:at(c.End)], s.erasures[at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
-		sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, s.removals), data...))
-		s.removals = binary.BigEndian.Uint64(sum[:])
+		s.countRemoval(data)
 	case c.Collect != nil && at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]

@@ -91,6 +91,9 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if k := s.running(name); k != nil {
 		return k, nil
 	}
+	if s.log.Stream().FromBackup() {
+		return nil, jsapi.ErrRestoring
+	}
 	cs := s.kept()
 	state := cs.State(name)
 	known := cs.Settings(name, state)

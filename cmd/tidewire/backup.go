@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,8 +30,8 @@ STORE is a directory or a bucket of S3:
 Credentials for S3 come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or from
 ~/.aws/credentials. With role=instance in the address, they are those of the machine or pod.
 
-Each backup has all records that were acknowledged before it began. It reads only what the
-store does not have yet.`
+Each backup has all records that were acknowledged before it began, and the consumers with
+their offsets and acks. It reads only what the store does not have yet.`
 
 const backupExample = `  tidewire backup create /var/backups/tidewire
   tidewire backup ls /var/backups/tidewire
@@ -51,16 +52,40 @@ type backupJSON struct {
 	Records uint64    `json:"records" doc:"number of records"`
 	Bytes   int64     `json:"bytes" doc:"size of the objects that it needs; backups share them"`
 	Streams []string  `json:"streams" doc:"names of the streams"`
+
+	Consumers int `json:"consumers" doc:"number of consumers; one that reads several streams counts for each"`
 }
 
 func toBackupJSON(m *backup.Manifest) backupJSON {
 	out := backupJSON{ID: m.ID, Time: m.Began, Cluster: m.Cluster, Streams: []string{}}
 	for i := range m.Streams {
 		out.Records += m.Streams[i].Records()
+		out.Consumers += len(m.Streams[i].Consumers())
 		out.Bytes += m.Streams[i].Bytes()
 		out.Streams = append(out.Streams, m.Streams[i].Name)
 	}
 	return out
+}
+
+// withConsumers returns the words that follow the records of a backup or a restored stream.
+func withConsumers(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return ", with " + prose.Plural(n, "consumer")
+}
+
+// noter returns a function that prints a note and adds it to notes, unless they have it. It is safe for concurrent use.
+func (a *app) noter(notes *[]string) func(string) {
+	var mu sync.Mutex
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if !slices.Contains(*notes, text) {
+			*notes = append(*notes, text)
+			fmt.Fprintln(a.err, "note: "+text)
+		}
+	}
 }
 
 // backupProblem returns an error of package backup or objects as one for the user.
@@ -154,13 +179,13 @@ func (a *app) backupLsCommand() *cobra.Command {
 					fmt.Fprintf(a.out, "%s has no backups\n", store)
 					return
 				}
-				rows := [][]string{{"BACKUP", "TIME", "RECORDS", "SIZE", "STREAMS"}}
+				rows := [][]string{{"BACKUP", "TIME", "RECORDS", "SIZE", "CONSUMERS", "STREAMS"}}
 				for _, b := range all {
 					streams := strings.Join(b.Streams, " ")
 					if len(b.Streams) > 5 && !v.wide() {
 						streams = fmt.Sprintf("%s and %d more", strings.Join(b.Streams[:4], " "), len(b.Streams)-4)
 					}
-					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), prose.Count(b.Records), prose.Size(b.Bytes), streams})
+					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), prose.Count(b.Records), prose.Size(b.Bytes), prose.Count(b.Consumers), streams})
 				}
 				a.headed(rows)
 			})
@@ -191,6 +216,9 @@ type backupStreamJSON struct {
 	First      *time.Time            `json:"first_time,omitempty" doc:"when the broker received the oldest record"`
 	Last       *time.Time            `json:"last_time,omitempty" doc:"when the broker received the newest record"`
 	Partitions []backupPartitionJSON `json:"partitions" doc:"the partitions"`
+
+	Consumers    []string `json:"consumers,omitempty" doc:"names of the consumers"`
+	AllConsumers bool     `json:"all_consumers" doc:"the backup has all consumers of the stream"`
 }
 
 type backupPartitionJSON struct {
@@ -217,10 +245,11 @@ func (a *app) backupShowCommand() *cobra.Command {
 				return backupProblem("the backup cannot be shown", err)
 			}
 			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules), Quotas: len(m.Quotas), Revocations: len(m.Revocations)}
-			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD"}}
+			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD", "CONSUMERS"}}
 			for i := range m.Streams {
 				st := &m.Streams[i]
-				j := backupStreamJSON{Name: st.Name, Subjects: st.Subjects, Records: st.Records(), Bytes: st.Bytes()}
+				j := backupStreamJSON{Name: st.Name, Subjects: st.Subjects, Records: st.Records(), Bytes: st.Bytes(),
+					Consumers: st.Consumers(), AllConsumers: st.AllConsumers}
 				for n, p := range st.Partitions {
 					records, bytes, last := uint64(0), int64(0), "-"
 					for _, chunk := range p.Chunks {
@@ -235,7 +264,8 @@ func (a *app) backupShowCommand() *cobra.Command {
 						}
 					}
 					j.Partitions = append(j.Partitions, backupPartitionJSON{n, p.Start, p.End, p.Lost})
-					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End), prose.Count(records), prose.Size(bytes), last})
+					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End), prose.Count(records), prose.Size(bytes), last,
+						prose.Count(len(p.Consumers))})
 				}
 				out.Details = append(out.Details, j)
 			}
@@ -307,7 +337,8 @@ parts by stream, partition and offsets.`,
 					if quick {
 						how = "only the sizes were checked"
 					}
-					fmt.Fprintf(a.out, "backup %s is whole: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"), prose.Size(of.Bytes), how)
+					fmt.Fprintf(a.out, "backup %s is whole: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
+						prose.Size(of.Bytes)+withConsumers(of.Consumers), how)
 				}
 			})
 			if err == nil && len(faults) > 0 {

@@ -95,7 +95,7 @@ func TestRestoreContinues(t *testing.T) {
 }
 
 // A stream that refuses new messages when it is full must not come back as one that deletes its oldest. One that keeps messages by interest
-// comes back without consumers, and must not remove all.
+// must not remove all if it comes back without consumers.
 func TestRestoreKeepsNATSSettings(t *testing.T) {
 	node := startNode(t, t.TempDir(), false)
 	conn, err := grpc.NewClient(node.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -118,7 +118,7 @@ func TestRestoreKeepsNATSSettings(t *testing.T) {
 	}
 	c, store := newCLI(t, node), t.TempDir()
 	c.ok("backup", "create", store)
-	c.ok("backup", "restore", store, "--stream", "files", "--as", "copy")
+	c.ok("backup", "restore", store, "--stream", "files", "--as", "copy", "--no-consumers")
 	if got, err := streams.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "copy"}); err != nil || !got.Stream.KeepsWhenFull ||
 		!strings.Contains(got.Stream.NatsSettings, `"retention":"limits"`) {
 		t.Errorf("%v, %v", got, err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -53,8 +52,9 @@ func (a *app) backupCreateCommand() *cobra.Command {
 		Use:   "create STORE",
 		Short: "Back up the streams of a running cluster",
 		Long: `Back up the streams of a running cluster. The backup has every record that was
-acknowledged before it began. Only records that the store does not have yet are read, except
-in a stream from which NATS clients have removed messages since the last backup.
+acknowledged before it began, and the consumers with their offsets and acks. Only records that
+the store does not have yet are read, except in a stream from which records were erased, or
+removed by NATS clients, since the last backup.
 
 If it is interrupted, there is no new backup. Run the command again: it continues.
 
@@ -73,8 +73,8 @@ admin, the backup also has the access rules, the quotas and the revocations.`,
 				return backupProblem("there is no new backup", err)
 			}
 			return v.print(out, func() {
-				fmt.Fprintf(a.out, "backup %s: %s in %s, %s; new: %s, %s; took %s\n", out.ID, prose.Plural(out.Records, "record"), prose.Plural(len(out.Streams), "stream"),
-					prose.Size(out.Bytes), prose.Plural(out.NewRecords, "record"), prose.Size(out.NewBytes), prose.Span(time.Duration(out.Seconds*float64(time.Second))))
+				fmt.Fprintf(a.out, "backup %s: %s in %s, %s%s; new: %s, %s; took %s\n", out.ID, prose.Plural(out.Records, "record"), prose.Plural(len(out.Streams), "stream"),
+					prose.Size(out.Bytes), withConsumers(out.Consumers), prose.Plural(out.NewRecords, "record"), prose.Size(out.NewBytes), prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 				if len(out.Removed) > 0 {
 					fmt.Fprintf(a.out, "removed %s: %s\n", prose.Plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
 				}
@@ -106,16 +106,11 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		return out, err
 	}
 	defer cl.Close()
-	var mu sync.Mutex
-	note := func(text string) {
-		mu.Lock()
-		defer mu.Unlock()
-		out.Notes = append(out.Notes, text)
-		fmt.Fprintln(a.err, "note: "+text)
-	}
+	note := a.noter(&out.Notes)
 	err = a.locked(ctx, store, func(ctx context.Context) error {
 		began := time.Now()
-		all, names, err := cn.chosen(ctx, f.streams, note)
+		consumers := make(savedPartitions)
+		all, names, err := cn.chosenWithConsumers(ctx, f.streams, consumers, note)
 		if err != nil {
 			return err
 		}
@@ -126,6 +121,12 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if err := cn.addRemovals(ctx, streams); err != nil {
 			return err
 		}
+		var numbers []uint64
+		for i := range streams {
+			consumers.addTo(&streams[i], note)
+			numbers = append(numbers, streams[i].ID)
+		}
+		cn.addCopies(ctx, "backup", store.String(), note, numbers...) // first, because an interrupted backup leaves records too
 		rules, err := cn.rules(ctx)
 		if err != nil {
 			return err
@@ -149,7 +150,8 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 			return done.Done.Load(), text
 		})
 		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: rules, Quotas: quotas,
-			Revocations: revocations, Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
+			Revocations: revocations, Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done,
+			Marks: cn.laterMarks(cl, all, names, streams, note)}
 		got, err := work.Create(ctx, store)
 		bar.stop()
 		if err != nil {
@@ -238,7 +240,8 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
 		default:
 			marking.Go(func() (err error) {
-				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, Former: st.FormerSubjects, KeepLatest: st.KeepLatest}
+				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, Former: st.FormerSubjects, KeepLatest: st.KeepLatest,
+					Consumed: st.RemovesFinished != ""}
 				if out[i].Settings, err = protojson.Marshal(st); err != nil {
 					return err
 				}
@@ -252,6 +255,27 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 	}
 	err = marking.Wait()
 	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
+}
+
+// laterMarks returns backup.Creation.Marks for the streams that marked has returned.
+func (cn *connection) laterMarks(cl *client.Client, all []*adminv1.Stream, names []string, streams []backup.Stream, note func(string)) func(context.Context) (map[uint64][]backup.Partition, error) {
+	consumed := slices.DeleteFunc(slices.Clone(streams), func(st backup.Stream) bool { return !st.Consumed })
+	for i := range consumed {
+		consumed[i].Removals = consumed[i].Partitions[0].Removals // that number is from before the marks
+	}
+	return func(ctx context.Context) (map[uint64][]backup.Partition, error) {
+		before := slices.Clone(consumed)
+		err := cn.addRemovals(ctx, consumed)
+		if err != nil || slices.EqualFunc(before, consumed, func(a, b backup.Stream) bool { return a.Removals == b.Removals }) {
+			return nil, err
+		}
+		now, err := cn.marked(ctx, cl, all, names, note)
+		marks := make(map[uint64][]backup.Partition)
+		for _, st := range now {
+			marks[st.ID] = st.Partitions
+		}
+		return marks, err
+	}
 }
 
 // marks asks the leaders of a stream where its partitions end. It waits for elections.

@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/saved"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -39,15 +40,18 @@ type restoredStreamJSON struct {
 	Name    string `json:"name" doc:"name of the new stream"`
 	From    string `json:"from" doc:"name of the stream in the backup"`
 	Records uint64 `json:"records" doc:"number of records that this command has restored"`
+
+	Consumers int `json:"consumers" doc:"number of restored consumers"`
 }
 
 // restoration is the flags of backup restore.
 type restoration struct {
-	stream, as, until string
-	keepAll, access   bool
-	parallel          int
-	replicas          int
-	before            time.Time // until
+	stream, as, until     string
+	keepAll, access       bool
+	noConsumers, keepAcks bool
+	parallel              int
+	replicas              int
+	before                time.Time // until
 }
 
 func (a *app) backupRestoreCommand() *cobra.Command {
@@ -58,13 +62,17 @@ func (a *app) backupRestoreCommand() *cobra.Command {
 		Use:   "restore STORE [BACKUP]",
 		Short: "Restore streams from a backup, by default the newest",
 		Long: `Restore streams from a backup into a running cluster. Offsets, times, keys, headers and order
-are those of the backup, so positions that programs have saved stay right.
+are those of the backup, so positions that programs have saved stay right. Consumer groups,
+queues and NATS consumers continue where they were when the backup began.
+
+With --until, they get the acks of the last backup before that time, or none: a job that was
+acked later must run again, because its results are left out. --keep-acks keeps such acks.
 
 A stream is never restored into one that exists. With --as, it gets another name beside the
 old one, and the subjects of its records change with it: a record of orders.new is in
 orders-yesterday.new.
 
-Nobody can publish to the streams before all of them are restored. If the command is
+Producers and consumers wait until all streams are restored. If the command is
 interrupted, run it again: it continues. Or finish one stream with --stream, or remove it
 with tidewire stream rm.
 
@@ -87,7 +95,7 @@ Records that were erased from the cluster after the backup are back after a rest
 					if st.From != st.Name {
 						name += " (" + st.From + " in the backup)"
 					}
-					fmt.Fprintf(a.out, "restored %s: %s\n", name, prose.Plural(st.Records, "record"))
+					fmt.Fprintf(a.out, "restored %s: %s\n", name, prose.Plural(st.Records, "record")+withConsumers(st.Consumers))
 				}
 				fmt.Fprintf(a.out, "backup %s is restored; took %s\n", out.ID, prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 			})
@@ -98,6 +106,8 @@ Records that were erased from the cluster after the backup are back after a rest
 	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
 	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
 	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
+	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; consumers then start as new")
+	c.Flags().BoolVar(&f.keepAcks, "keep-acks", false, "with --until, keep the later acks of the restored records")
 	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules, quotas and revocations that the cluster lacks")
 	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
 	c.Flags().IntVar(&f.parallel, "parallel", 4, "restore `N` partitions at a time; each needs about 100 MB of memory")
@@ -114,6 +124,8 @@ func (f *restoration) check(a *app) error {
 		return errors.New("--parallel must be 1 to 64")
 	case f.replicas < 0 || f.replicas > 255:
 		return fmt.Errorf("--replicas %d is not 1 to 255", f.replicas)
+	case f.keepAcks && (f.until == "" || f.noConsumers):
+		return errors.New("--keep-acks needs --until, and does not go with --no-consumers")
 	case f.until == "":
 		return nil
 	}
@@ -149,11 +161,8 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 		}
 		streams = []backup.Stream{*st}
 	}
-	note := func(format string, args ...any) {
-		text := fmt.Sprintf(format, args...)
-		out.Notes = append(out.Notes, text)
-		fmt.Fprintln(a.err, "note: "+text)
-	}
+	tell := a.noter(&out.Notes)
+	note := func(format string, args ...any) { tell(fmt.Sprintf(format, args...)) }
 	if f.before.After(m.Began) {
 		note("backup %s ends at %s, before --until", m.ID, m.Began.Format(time.RFC3339))
 	}
@@ -168,6 +177,10 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	if err := t.free(ctx, streams, f.as); err != nil {
 		return out, err
 	}
+	plans, err := f.planConsumers(ctx, store, m, streams, note)
+	if err != nil {
+		return out, err
+	}
 	var done backup.Progress
 	total := int64(0)
 	for i := range streams {
@@ -180,20 +193,28 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	sealed := make(map[string]bool)
 	for i := range streams {
 		st := &streams[i]
-		into, err := t.create(ctx, st, f, note)
+		into, err := t.create(ctx, st, f, plans[i].complete, note)
 		if err != nil {
 			return out, err
 		}
 		sealed[into.Name] = into.Sealed
+		cn.addCopies(ctx, "backup", store.String(), tell, into.Id)
 		r := backup.Restoration{Manifest: m, Stream: st, Target: t, ID: into.Id, Name: into.Name, Until: f.before, Parallel: f.parallel, Progress: &done}
 		if f.as != "" {
-			r.Rename = func(s []byte) string { return renamed(st, f.as, string(s)) }
+			to := renaming(st, f.as)
+			r.Rename = func(s []byte) string { return to.Subject(string(s)) }
+			if m.Cluster == cn.cluster && into.Id != st.ID {
+				cn.addCopies(ctx, "restored stream", f.as, tell, st.ID)
+			}
 		}
 		records, err := r.Restore(ctx, store)
 		if err != nil {
 			return out, t.incomplete(into.Name, err, len(streams) > 1)
 		}
-		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records})
+		if err := t.restoreConsumers(ctx, into, plans[i], f.parallel, note); err != nil {
+			return out, err
+		}
+		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records, len(plans[i].names)})
 	}
 	// The streams open only when all are complete, because an open stream would keep the same command from continuing. For the same reason,
 	// Ctrl-C does not end this loop.
@@ -232,8 +253,9 @@ func (cn *connection) addRules(ctx context.Context, rules []backup.Rule) error {
 
 // restoreTarget is the cluster that gets the records (backup.Target).
 type restoreTarget struct {
-	cn     *connection
-	client *client.Client
+	cn      *connection
+	client  *client.Client
+	resumed map[string]bool // the streams that an interrupted command has created; free sets it
 
 	mu        sync.Mutex
 	addresses []string // of the admin API
@@ -245,7 +267,7 @@ type restoreTarget struct {
 func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as string) error {
 	var taken []string
 	err := t.cn.admin(ctx, "nothing was restored", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		taken = nil
+		taken, t.resumed = nil, make(map[string]bool)
 		for i := range streams {
 			name := streams[i].Name
 			if as != "" {
@@ -257,6 +279,8 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 				return err
 			case !got.Stream.Restoring || got.Stream.Mirror != nil:
 				taken = append(taken, name)
+			default:
+				t.resumed[name] = true
 			}
 		}
 		return nil
@@ -273,7 +297,7 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 }
 
 // withoutInterest returns the settings of a NATS stream with retention by limits in the place of interest. Otherwise the restored stream would
-// remove all its records, since no consumer wants them.
+// remove the records of the consumers that it lacks.
 func withoutInterest(settings string) (_ string, changed bool) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal([]byte(settings), &fields) != nil || string(fields["retention"]) != `"interest"` {
@@ -285,7 +309,7 @@ func withoutInterest(settings string) (_ string, changed bool) {
 }
 
 // create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
-func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, note func(string, ...any)) (*adminv1.Stream, error) {
+func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, allConsumers bool, note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
 		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
@@ -295,10 +319,10 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	if f.as != "" {
 		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
 		for _, s := range st.Former {
-			want.FormerSubjects = append(want.FormerSubjects, renamed(st, f.as, s))
+			want.FormerSubjects = append(want.FormerSubjects, renaming(st, f.as).Subject(s))
 		}
 		for _, s := range st.Subjects {
-			want.Subjects = append(want.Subjects, renamed(st, f.as, s))
+			want.Subjects = append(want.Subjects, renaming(st, f.as).Subject(s))
 		}
 	}
 	if f.replicas > 0 {
@@ -307,9 +331,9 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	if f.keepAll {
 		want.Retention = nil
 	}
-	if settings, changed := withoutInterest(want.NatsSettings); changed {
+	if settings, changed := withoutInterest(want.NatsSettings); changed && !allConsumers {
 		want.NatsSettings = settings
-		note("stream %s keeps its records by limits now, because a backup has no consumers: create them, and then update its retention to interest", want.Name)
+		note("stream %s keeps its records by limits now, because it may lack consumers: create them, and then update its retention to interest", want.Name)
 	}
 	var out *adminv1.Stream
 	what := "stream " + want.Name + " was not restored"
@@ -337,20 +361,18 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	if !out.Restoring || out.Mirror != nil || int(out.Partitions) != len(st.Partitions) {
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
 	}
+	if _, interest := withoutInterest(out.NatsSettings); interest && !allConsumers {
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
+			Err:  errors.New("an interrupted restore has created it with interest retention, so it would lose its records without its consumers"),
+			Todo: "remove it with `tidewire stream rm " + want.Name + " --purge`, and run the same command again"}
+	}
 	t.warn(st, out, note)
 	out.Sealed = sealed
 	return out, nil
 }
 
-// renamed returns the subject, or filter, that takes the place of one of the stream st in a stream called as. The name of the stream changes if all
-// its subjects begin with it. Otherwise the new name comes before them.
-func renamed(st *backup.Stream, as, subject string) string {
-	for _, s := range slices.Concat(st.Subjects, st.Former) {
-		if s != st.Name && !strings.HasPrefix(s, st.Name+".") {
-			return as + "." + subject
-		}
-	}
-	return as + strings.TrimPrefix(subject, st.Name)
+func renaming(st *backup.Stream, as string) saved.Renaming {
+	return saved.Renaming{From: st.Name, To: as, Subjects: slices.Concat(st.Subjects, st.Former)}
 }
 
 // warn says which records retention will delete as soon as the stream is restored.
@@ -411,22 +433,32 @@ const (
 // Restore implements backup.Target.
 func (t *restoreTarget) Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error) {
 	request := &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start}
+	var got *adminv1.RestoreRecordsResponse
+	err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		err = adminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", partition), err)
+	}
+	return got.GetEndOffset(), err
+}
+
+// patiently makes a request, and repeats it at other nodes while it may succeed later.
+func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context, *grpc.ClientConn) error) error {
 	for began, attempt := time.Now(), 0; ; attempt++ {
 		conn, err := t.connection(ctx)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		call, cancel := context.WithTimeout(ctx, restoreTimeout)
-		got, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(call, request)
+		err = ask(call, conn)
 		cancel()
-		if err == nil {
-			return got.EndOffset, nil
+		if err != nil && ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
-		if ctx.Err() != nil {
-			return 0, context.Cause(ctx)
-		}
-		if !mayRepeat(err) || time.Since(began) > restorePatience {
-			return 0, adminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", partition), err)
+		if err == nil || !mayRepeat(err) || time.Since(began) > restorePatience {
+			return err
 		}
 		if c := status.Code(err); c == codes.Unavailable || c == codes.DeadlineExceeded {
 			t.next(conn)

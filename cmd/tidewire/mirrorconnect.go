@@ -99,7 +99,7 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	if err != nil {
 		return nil, err
 	}
-	m := &mirror.Mirror{Name: stream, Target: target, SkipConsumers: s.noConsumers, Note: note}
+	m := &mirror.Mirror{Name: stream, Target: target, TargetAddress: s.target.address(), SkipConsumers: s.noConsumers, Note: note}
 	if s.toNATS == "" || s.noConsumers {
 		return m, nil
 	}

@@ -31,7 +31,7 @@ func (a *app) streamCommand() *cobra.Command {
 		Example: "  tidewire stream ls\n  tidewire stream create orders --partitions 4 --max-age 30d\n  tidewire stream show orders",
 	}
 	c.AddCommand(a.streamLsCommand(), a.streamCreateCommand(), a.streamShowCommand(), a.streamEditCommand(), a.streamRmCommand(),
-		a.streamUndeleteCommand(), a.streamPurgeCommand())
+		a.streamUndeleteCommand(), a.streamPurgeCommand(), a.streamCopiesCommand())
 	return c
 }
 

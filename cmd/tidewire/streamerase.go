@@ -119,13 +119,14 @@ func (cn *connection) erase(c *cobra.Command, v *view, e *erasure, stream string
 	if err != nil {
 		return usage(c, err)
 	}
+	out := purged{Name: stream}
 	var found []*adminv1.Erasure
 	call := func(check bool) error {
 		r.ValidateOnly = check
 		for began := time.Now(); ; time.Sleep(erasurePause) {
 			err := cn.admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 				got, err := s.EraseRecords(ctx, r)
-				found = got.GetErasures()
+				found, out.copiesJSON = got.GetErasures(), toCopiesJSON(got.GetElsewhere())
 				return err
 			})
 			p, ok := errors.AsType[*problem.Error](err)
@@ -137,14 +138,16 @@ func (cn *connection) erase(c *cobra.Command, v *view, e *erasure, stream string
 	if err := call(true); err != nil {
 		return cn.noStream(c.Context(), failed, stream, err)
 	}
-	out := purged{Name: stream}
 	for _, p := range found {
 		out.Records += p.Records
 		out.Bytes += p.Bytes
 		out.AtLeast = out.AtLeast || !p.Complete
 	}
 	if e.dryRun {
-		return v.print(out, func() { fmt.Fprintf(a.out, "this would erase %s of stream %s: %s\n", out.text(), stream, words) })
+		return v.print(out, func() {
+			fmt.Fprintf(a.out, "this would erase %s of stream %s: %s\n", out.text(), stream, words)
+			out.write(a.out, notReached)
+		})
 	}
 	if out.Records > 0 || out.AtLeast {
 		question := fmt.Sprintf("Erase %s of stream %s (%s)? Nobody can bring them back.", out.text(), stream, words)
@@ -159,12 +162,16 @@ func (cn *connection) erase(c *cobra.Command, v *view, e *erasure, stream string
 		return err
 	}
 	if err := cn.awaitErasure(ctx, stream, r.RequestId); err != nil {
+		out.write(a.err, notReached)
 		return err
 	}
 	return v.print(out, func() {
 		fmt.Fprintf(a.out, "erased %s of stream %s from all replicas: %s\n", out.text(), stream, words)
+		out.write(a.out, notReached)
 	})
 }
+
+const notReached = "the erasure does not reach these, which may still have a copy:"
 
 const (
 	// erasurePause is how long the command waits between two looks at the erasure.

@@ -20,6 +20,7 @@ type purged struct {
 	Records uint64 `json:"records,omitempty" doc:"records that were erased; with --dry-run, that would be erased"`
 	Bytes   uint64 `json:"bytes,omitempty" doc:"size of these records"`
 	AtLeast bool   `json:"at_least,omitempty" doc:"there are more such records than the command has counted"`
+	copiesJSON
 }
 
 func (p *purged) text() string {
@@ -47,7 +48,8 @@ With --subject, --key or --before, permanently erase single records of a stream 
 use. A record goes if all these flags fit it. The command first shows how many records that
 are. Then it waits until no replica has them on its disk any more. If a node is down, the
 command names it, and the node erases the records when it is back. What is published after
-the command has begun stays.`,
+the command has begun stays. The command names the dead letters, mirrors and backups that may
+still have a copy.`,
 		Example: "  tidewire stream purge orders\n  tidewire stream purge --id 7 --yes\n" +
 			"  tidewire stream purge users --key 4711 --dry-run\n  tidewire stream purge logs --subject 'logs.debug.>' --before 7d",
 		Args: cobra.MaximumNArgs(1),

@@ -26,6 +26,8 @@ type Mirror struct {
 	Name   string // of the stream, on both sides
 	Source Source
 	Target Cluster
+	// TargetAddress is how an erasure at the source names this mirror.
+	TargetAddress string
 	// TargetNATS creates the consumers of NATS clients at the target. Without it, the mirror reports that it cannot.
 	TargetNATS *JetStream
 	// TargetKafka creates the consumers of Kafka's groups at the target. A source from FromKafka needs it.
@@ -39,6 +41,7 @@ type Mirror struct {
 	checked    string            // the session of the source in which the last records were compared; empty after an error
 	sent       map[string]string // by consumer: the settings that the target has got
 	introduced bool
+	registered bool       // at the source; see register
 	fresh      bool       // this Mirror has created the target, and has not finished a round
 	widen      sync.Mutex // guards target while partitions are copied
 
@@ -255,6 +258,7 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if err := m.look(ctx); err != nil {
 		return err
 	}
+	m.register(ctx)
 	if err := m.adapt(ctx); err != nil {
 		return err
 	}

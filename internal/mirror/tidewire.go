@@ -18,6 +18,9 @@ import (
 // requestTime is how long a request of a native client may take. Without a limit, it would wait in silence for a cluster that is down.
 const requestTime = 30 * time.Second
 
+// registerTime is how long register may hold up a round.
+const registerTime = 3 * time.Second
+
 var errNoStream = errors.New("there is no such stream")
 
 // tidewireSource is a stream of a Tidewire cluster.
@@ -44,6 +47,22 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	return &Stream{Origin: fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli()), Session: fmt.Sprint(epochs), Ranges: ranges,
 		Settings: &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects, Retention: st.Retention, KeepLatest: st.KeepLatest,
 			IdWindow: st.IdWindow, NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete, Sealed: st.Sealed}}, nil
+}
+
+// register tells a Tidewire source where its records are copied to. After a failure, the next round tries again.
+func (m *Mirror) register(ctx context.Context) {
+	source, ok := m.Source.(*tidewireSource)
+	if !ok || m.registered {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, registerTime)
+	defer cancel()
+	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx,
+		&adminv1.AddCopyRequest{Id: m.source.Settings.Id, Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress}})
+	old := status.Code(err) == codes.Unimplemented // the source may be upgraded later
+	if m.registered = err == nil || lasting(err) && !old; err != nil && !old {
+		m.note("register", "an erasure at the source may not name this mirror: %s", textOf(err))
+	}
 }
 
 // ranges asks the leaders of a stream for the offsets of their partitions, and for their epochs.

@@ -257,6 +257,21 @@ var grpcMatrix = map[string][]call{
 	}}, {"another by number", Admins, func(m *Matrix) proto.Message {
 		return &adminv1.RestoreRecordsRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
 	}}},
+	"tidewire.admin.v1.BackupService/SavePartition": {{"", Involved, func(m *Matrix) proto.Message {
+		return &adminv1.SavePartitionRequest{Id: m.Node.Catalog.State().Stream("orders").ID}
+	}}, {"another", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.SavePartitionRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
+	}}},
+	"tidewire.admin.v1.BackupService/RestoreConsumer": {{"", Creators, func(m *Matrix) proto.Message {
+		return &adminv1.RestoreConsumerRequest{Id: m.Fresh().ID}
+	}}, {"another", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.RestoreConsumerRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
+	}}},
+	"tidewire.admin.v1.BackupService/AddCopy": {{"", Subscribers, func(m *Matrix) proto.Message {
+		return &adminv1.AddCopyRequest{Id: m.Node.Catalog.State().Stream("orders").ID}
+	}}},
+	"tidewire.admin.v1.BackupService/ListCopies": {{"", Admins, static(&adminv1.ListCopiesRequest{Name: "orders"})}},
+	"tidewire.admin.v1.BackupService/ForgetCopy": {{"", Admins, static(&adminv1.ForgetCopyRequest{Name: "orders"})}},
 	"tidewire.admin.v1.StreamService/ListErasures": {{"", Involved, static(&adminv1.ListErasuresRequest{Name: "orders"})},
 		{"another", Admins, static(&adminv1.ListErasuresRequest{Name: "secret"})}},
 	"tidewire.admin.v1.ConsumerService/ListConsumers": {{"", Clients, static(&adminv1.ListConsumersRequest{})}},

@@ -124,6 +124,8 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
+	case st.FromBackup():
+		return errRestoring(st)
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
 		return errTaken(r.Name)
 	case c != nil && !c.Committed && !base.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out

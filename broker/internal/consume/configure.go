@@ -86,6 +86,9 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
+	if st.FromBackup() {
+		return p, errRestoring(st)
+	}
 	for i := range elsewhere {
 		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
 			return p, err

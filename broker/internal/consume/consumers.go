@@ -34,6 +34,8 @@ func New(env *base.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
+	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
+	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)
 	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
 	return cs
 }

@@ -255,6 +255,17 @@ func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, 
 	return found, silent
 }
 
+// OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
+func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []admin.ConsumerState, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	all := func(answered map[uint64]bool) bool {
+		return !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] })
+	}
+	found, answered, _ := cs.everywhere(ctx, consumersRequest{Routine: true}, all)
+	return slices.DeleteFunc(found, func(c admin.ConsumerState) bool { return c.Stream.ID != st.ID }), all(answered)
+}
+
 // describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
 // error names the nodes that did not answer; the other results are valid with it.
 func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []admin.ConsumerState, silent []admin.SilentPartition, err error) {

@@ -188,13 +188,8 @@ var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "one with posit
 
 // Consumable returns the partition of a CONSUME, if the consumer makes sense there.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
-	if err := wire.ValidConsumerName(q.Consumer); err != nil {
+	if err := validSettings(q.Consumer, &q.Config); err != nil {
 		return nil, err
-	}
-	for _, f := range q.Config.Filters {
-		if err := wire.ValidFilter(f); err != nil {
-			return nil, err
-		}
 	}
 	p, err := cs.replicas.Find(q.Stream, q.Partition)
 	if err != nil {
@@ -204,14 +199,26 @@ func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
 		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
 			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
 	}
-	dead := q.Config.DeadLetter
-	if dead == "" {
-		return p, nil
+	return p, nil
+}
+
+// validSettings returns an error if the name or a subject of a consumer is not valid.
+func validSettings(name string, c *wire.ConsumerConfig) error {
+	if err := wire.ValidConsumerName(name); err != nil {
+		return err
 	}
-	if err := wire.ValidSubject(dead); err != nil {
-		return nil, err
+	for _, f := range c.Filters {
+		if err := wire.ValidFilter(f); err != nil {
+			return err
+		}
 	}
-	return p, checkLetterLoop(&q.Config)
+	if c.DeadLetter == "" {
+		return nil
+	}
+	if err := wire.ValidSubject(c.DeadLetter); err != nil {
+		return err
+	}
+	return checkLetterLoop(c)
 }
 
 // leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.

@@ -150,7 +150,7 @@ func (a *Partition) expire(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.forgetCommitsLocked(now)
-	if !a.leads {
+	if !a.leads || a.part.Stream().FromBackup() {
 		a.unused = nil
 		return
 	}

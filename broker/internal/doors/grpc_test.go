@@ -43,6 +43,7 @@ var grpcDoor = &adapter[*rpc]{
 				"Rebalance ListMoves GetConfig ReloadConfig",
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":    "GetAutopilot SetAutopilot",
+			"they concern backups":          "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
 			"they concern quotas":           "ListQuotas SetQuota RemoveQuota",
 			"they concern clients":          "ListClients GetClient DisconnectClients",
 			"no other door has them":        "UndeleteStream RejectRecord CheckQueue",

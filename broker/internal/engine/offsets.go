@@ -32,6 +32,9 @@ func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset
 	}
 	var all []*consume.Offset
 	for _, st := range c.engine.Catalog.State().Living() {
+		if st.FromBackup() { // it would hold up the groups of all other streams
+			continue
+		}
 		for i := range st.Partitions {
 			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
 		}

@@ -2,6 +2,7 @@ package external
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/tidewire/tidewire/internal/offsets"
 )
@@ -9,7 +10,7 @@ import (
 // Mark is what the partition keeps of a door's consumer beside ranges and failures. It is stored as uvarints, in the order of its fields. Each
 // offset of Spent is stored minus the one before.
 type Mark struct {
-	Positions [5]uint64     // only the door reads them
+	Positions [5]uint64     // the counters of the door
 	Older     offsets.Range // has the records that were given up and are not in Spent, and others
 	Spent     []uint64      // the newest records that have used up their deliveries; ascending
 }
@@ -53,4 +54,14 @@ func (m Mark) GivenUp() offsets.Set {
 	var older offsets.Set
 	older.Append(m.Older)
 	return offsets.Union(older, offsets.Of(m.Spent...))
+}
+
+// Below returns the mark for a partition that ends at an offset.
+func (m Mark) Below(end uint64) Mark {
+	for _, i := range []int{1, 3, 4} { // these are places in the stream, and the others count deliveries
+		m.Positions[i] = min(m.Positions[i], end)
+	}
+	m.Older = offsets.Range{Start: min(m.Older.Start, end), End: min(m.Older.End, end)}
+	m.Spent = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(m.Spent))), func(offset uint64) bool { return offset >= end })
+	return m
 }

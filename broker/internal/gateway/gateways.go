@@ -32,7 +32,7 @@ type Gateways struct {
 // New returns the Gateways of a node. It starts nothing.
 func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
 	gw := &Gateways{Env: env, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, server: srv}
-	en.NATSWindow = nats.DuplicateWindow
+	en.NATSWindow, en.AdoptNATS = nats.DuplicateWindow, nats.AdoptConsumer
 	gw.peers.Offer(peer.ForClient, gw.relay)
 	gw.peers.Offer(peer.ForNATS, gw.natsClient)
 	gw.peers.Offer(peer.ForNATSRoute, gw.natsRoute)

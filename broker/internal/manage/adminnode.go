@@ -24,7 +24,7 @@ func (mg *Manager) adminConfig() admin.Config {
 	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
 		Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: node,
 		Removals: mg.engine.Keeper().Removals, ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Outlook: mg.outlook, MayRead: mg.mayRead, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog,
-		SetAutopilot: mg.placer.SetAutopilot}
+		Backups: &backupService{node: node}, SetAutopilot: mg.placer.SetAutopilot}
 }
 
 // confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.

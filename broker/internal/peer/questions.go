@@ -45,6 +45,12 @@ const (
 	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made
 )
 
+// The questions for backups.
+const (
+	AskSave            Question = 27 // a partition and a name; its consumers after that name
+	AskRestoreConsumer Question = 28 // a partition and a consumer; why it was refused, or null
+)
+
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.
 const StatusTime = 2 * time.Second
 

@@ -48,6 +48,13 @@ func (p *Partition) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	}
 }
 
+// Revision is erase.State.Revision.
+func (e *Erasures) Revision() uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Revision()
+}
+
 // Removals is erase.State.Removals.
 func (e *Erasures) Removals() uint64 {
 	e.mu.Lock()

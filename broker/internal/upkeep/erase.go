@@ -133,6 +133,9 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
 	e.Began = kp.Config().Clock().UnixMilli()
+	if kp.AllRead(cluster.FormatBackups) == nil {
+		return out, p.Raft.ControlToFree(erase.BeginCounted(&e))
+	}
 	return out, p.Raft.ControlToFree(erase.Begin(&e))
 }
 

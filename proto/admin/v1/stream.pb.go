@@ -1717,7 +1717,9 @@ func (*EraseRecordsRequest_Next) isEraseRecordsRequest_Before() {}
 type EraseRecordsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The erasure in each partition.
-	Erasures      []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
+	Erasures []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
+	// The dead letters, mirrors and backups that may still have the records.
+	Elsewhere     *ListCopiesResponse `protobuf:"bytes,2,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1755,6 +1757,13 @@ func (*EraseRecordsResponse) Descriptor() ([]byte, []int) {
 func (x *EraseRecordsResponse) GetErasures() []*Erasure {
 	if x != nil {
 		return x.Erasures
+	}
+	return nil
+}
+
+func (x *EraseRecordsResponse) GetElsewhere() *ListCopiesResponse {
+	if x != nil {
+		return x.Elsewhere
 	}
 	return nil
 }
@@ -2192,7 +2201,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\a\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\a\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2331,9 +2340,10 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"request_id\x18\t \x01(\tR\trequestIdB\b\n" +
 	"\x06beforeB\f\n" +
 	"\n" +
-	"_partition\"N\n" +
+	"_partition\"\x93\x01\n" +
 	"\x14EraseRecordsResponse\x126\n" +
-	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\"\x93\x02\n" +
+	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12C\n" +
+	"\telsewhere\x18\x02 \x01(\v2%.tidewire.admin.v1.ListCopiesResponseR\telsewhere\"\x93\x02\n" +
 	"\aErasure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
@@ -2425,6 +2435,7 @@ var file_admin_v1_stream_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),    // 29: google.protobuf.Duration
 	(*fieldmaskpb.FieldMask)(nil),  // 30: google.protobuf.FieldMask
 	(*Work)(nil),                   // 31: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 32: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
 	3,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
@@ -2451,34 +2462,35 @@ var file_admin_v1_stream_proto_depIdxs = []int32{
 	0,  // 21: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	28, // 22: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
 	22, // 23: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	23, // 24: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	28, // 25: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	22, // 26: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	6,  // 27: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	8,  // 28: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	10, // 29: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	12, // 30: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	14, // 31: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	16, // 32: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	18, // 33: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	20, // 34: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	24, // 35: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	26, // 36: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	7,  // 37: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	9,  // 38: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	11, // 39: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	13, // 40: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	15, // 41: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	17, // 42: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	19, // 43: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	21, // 44: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	25, // 45: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	27, // 46: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	37, // [37:47] is the sub-list for method output_type
-	27, // [27:37] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	32, // 24: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	23, // 25: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	28, // 26: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	22, // 27: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	6,  // 28: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	8,  // 29: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	10, // 30: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	12, // 31: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	14, // 32: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	16, // 33: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	18, // 34: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	20, // 35: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	24, // 36: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	26, // 37: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	7,  // 38: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	9,  // 39: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	11, // 40: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	13, // 41: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	15, // 42: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	17, // 43: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	19, // 44: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	21, // 45: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	25, // 46: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	27, // 47: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	38, // [38:48] is the sub-list for method output_type
+	28, // [28:38] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2486,6 +2498,7 @@ func file_admin_v1_stream_proto_init() {
 	if File_admin_v1_stream_proto != nil {
 		return
 	}
+	file_admin_v1_backup_proto_init()
 	file_admin_v1_cluster_proto_init()
 	file_admin_v1_stream_proto_msgTypes[20].OneofWrappers = []any{
 		(*EraseRecordsRequest_Offset)(nil),

@@ -1,0 +1,143 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A stream gets its consumers from a backup after its records. Until the restore ends, no client can use a consumer
+// there, and none expires. Otherwise a worker that starts early would get the jobs whose acks are still to come.
+
+func errRestoring(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 2,
+		Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done", st.Name)}
+}
+
+// restoreRequest asks the leader of a partition to add a consumer, or to remove all.
+type restoreRequest struct {
+	Stream    uint64
+	Partition uint32
+	Consumer  []byte `json:",omitempty"`
+	RemoveAll bool   `json:",omitempty"`
+}
+
+// MayRestore returns an error unless the client could have created this consumer in the stream.
+func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Consumer, who Applicant) error {
+	if err := validRestored(c); err != nil {
+		return err
+	}
+	uses := storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
+	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" || !who.ByRules || who.ReadsAll {
+		return err
+	}
+	others, err := cs.elsewhere(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	for i := 0; i < len(others) && err == nil; i++ {
+		err = scope.Authorize(who.May, c.Name, new(others[i].Scope()), nil)
+	}
+	return err
+}
+
+func validRestored(c *saved.Consumer) error {
+	valid := kindNames[c.Config.Kind] != "" && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
+		len(c.Metadata) <= MaxMetadataBytes
+	if !valid {
+		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
+	}
+	return validSettings(c.Name, &c.Config)
+}
+
+// Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
+func (cs *Consumers) Restore(ctx context.Context, st *cluster.Stream, partition uint32, c *saved.Consumer) error {
+	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
+}
+
+// RemoveRestored removes all consumers from a partition of a stream that is being restored.
+func (cs *Consumers) RemoveRestored(ctx context.Context, st *cluster.Stream, partition uint32) error {
+	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
+}
+
+func (cs *Consumers) askRestore(ctx context.Context, st *cluster.Stream, r restoreRequest) error {
+	var refused *wire.Error
+	if err := cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
+		return err
+	}
+	return refused
+}
+
+// restoreHere answers peer.AskRestoreConsumer.
+func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
+	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return nil, err
+	}
+	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
+		return nil, p.NotLeader()
+	}
+	switch a := Of(p); {
+	case !p.Stream().FromBackup():
+		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+			"stream %q is not being restored: consumers can be restored only into a new stream", p.Stream().Name)}
+	case r.RemoveAll:
+		err = a.Command(func(out *consumers.Commands) {
+			for _, c := range a.state.Consumers() {
+				out.Remove(c.ID)
+			}
+		})
+	default:
+		err = a.restore(r.Consumer)
+	}
+	if err != nil {
+		refused = cs.WireError(err)
+	}
+	return refused, nil
+}
+
+func (a *Partition) restore(data []byte) error {
+	c, err := saved.Decode(data)
+	if err != nil {
+		return err
+	}
+	end := a.part.High()
+	c.Truncate(end)
+	if mark, ok := external.DecodeMark(c.Mark); ok {
+		c.Mark = mark.Below(end).Encode()
+	}
+	defer a.Claim(c.Name)()
+	has, _ := a.copyOf(c.Name)
+	if err = fitsRestored(has, c); err == nil && has == nil {
+		err = a.Command(c.Create)
+	}
+	if err != nil {
+		return err
+	}
+	return a.edit(c.Name, c.Advance)
+}
+
+// mostUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists
+// them in memory (external.Stored), and a restored partition can have any number of offsets without a record.
+const mostUnacked = 1 << 26
+
+// fitsRestored returns an error if the progress of c cannot be added to has, which is nil for a new consumer.
+func fitsRestored(has, c *saved.Consumer) error {
+	sum := *c
+	if has != nil {
+		if has.Config.Kind != c.Config.Kind || differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
+		}
+		sum.Done = append(has.Done, c.Done...)
+	}
+	if unacked := sum.Unacked(); unacked > mostUnacked {
+		return &wire.Error{Code: wire.CodeLimit, Value: mostUnacked, Message: fmt.Sprintf(
+			"consumer %q has %d unacked offsets between its acks, limit %d", c.Name, unacked, mostUnacked)}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package consume
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
+)
+
+// savePageBytes is the size after which a page takes no further consumer.
+const savePageBytes = 1 << 20
+
+// saveRequest asks the leader of a partition for its consumers, in the order of their names.
+type saveRequest struct {
+	Stream    uint64
+	Partition uint32
+	After     string
+}
+
+// SavedPage has consumers of one partition, for a backup.
+type SavedPage struct {
+	Consumers []SavedConsumer
+	More      bool
+	Removals  uint64 // see erase.State.Revision
+}
+
+// SavedConsumer is a consumer in the encoding of package saved.
+type SavedConsumer struct {
+	Name  string
+	Scope scope.Consumer
+	Data  []byte
+}
+
+// Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
+func (cs *Consumers) Save(ctx context.Context, st *cluster.Stream, partition uint32, after string) (page SavedPage, err error) {
+	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after}, &page)
+	return page, err
+}
+
+// saveHere answers peer.AskSave.
+func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
+	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return page, err
+	}
+	if p.Confirm(ctx) != nil {
+		return page, p.NotLeader()
+	}
+	page.Removals = p.Erasures.Revision()
+	if p.Erasures.Unfinished() {
+		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
+	}
+	a := Of(p)
+	names, err := a.namesAfter(r.After)
+	size := 0
+	for _, name := range names {
+		if page.More = size >= savePageBytes; page.More {
+			break
+		}
+		if c, uses := a.copyOf(name); c != nil {
+			data := c.Encode()
+			page.Consumers, size = append(page.Consumers, SavedConsumer{name, *uses, data}), size+len(data)
+		}
+	}
+	return page, err
+}
+
+func (a *Partition) namesAfter(after string) (names []string, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.leads || a.inheriting {
+		return nil, a.part.NotLeader()
+	}
+	for _, c := range a.state.Consumers() {
+		if c.Name > after {
+			names = append(names, c.Name)
+		}
+	}
+	return names, nil
+}
+
+// copyOf returns a consumer with its scope, or nil.
+func (a *Partition) copyOf(name string) (*saved.Consumer, *scope.Consumer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st, c := a.part.Stream(), a.state.Consumer(name)
+	if c == nil {
+		return nil, nil
+	}
+	s := saved.Of(c)
+	var settings struct{ Config struct{ Name string } }
+	if note := doorNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
+		s.Note = settings.Config.Name + " " + note
+	}
+	return s, storedScope(st, c)
+}

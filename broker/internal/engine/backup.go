@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// SavedPartition has the fields of SavePartitionResponse in the admin API.
+type SavedPartition struct {
+	Consumers [][]byte
+	Next      string // the name of the last consumer; empty if no more follow
+	Withheld  bool
+	Removals  uint64
+}
+
+// SavePartition returns the first consumers of a partition whose names follow after, as far as the client may see them.
+func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
+	st, err := c.byNumber(ctx, auth.Describe, stream)
+	if err == nil {
+		err = c.engine.AllRead(cluster.FormatBackups)
+	}
+	if err != nil {
+		return out, err
+	}
+	for len(out.Consumers) == 0 {
+		page, err := c.engine.consumers.Save(ctx, st, partition, after)
+		if err != nil {
+			return out, err
+		}
+		for _, one := range page.Consumers {
+			if after = one.Name; scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
+				out.Withheld = true
+			} else {
+				out.Consumers, out.Next = append(out.Consumers, one.Data), one.Name
+			}
+		}
+		if out.Removals = page.Removals; !page.More {
+			out.Next = ""
+			break
+		}
+	}
+	return out, nil
+}
+
+// RestoreConsumer adds a consumer from a backup to a partition. halted says why a NATS push consumer will not deliver.
+func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32, data []byte) (halted string, err error) {
+	en := c.engine
+	st, err := c.byNumber(ctx, auth.CreateStream, stream)
+	if err == nil {
+		err = en.AllRead(cluster.FormatBackups)
+	}
+	if err != nil {
+		return "", err
+	}
+	one, err := saved.Decode(data)
+	if err == nil && one.Note != "" {
+		halted, err = c.adopt(st, one)
+	}
+	if err != nil {
+		return "", &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
+	}
+	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
+		return "", err
+	}
+	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
+	if err != nil {
+		return "", err
+	}
+	defer made()
+	return halted, en.consumers.Restore(ctx, st, partition, one)
+}
+
+// adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
+// backup. So only an administrator can restore the creator. Any other client becomes the creator itself.
+func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer) (halted string, err error) {
+	by := &c.id
+	if c.Could(auth.ChangeAccess, "") {
+		by = nil
+	}
+	creator, err := c.engine.AdoptNATS(st, one, by)
+	if creator != nil {
+		if invalid := c.engine.guard.Valid(creator, time.Now()); invalid != nil {
+			halted = c.engine.WireError(invalid).Message
+		}
+	}
+	return halted, err
+}
+
+// RemoveRestoredConsumers removes all consumers from a partition of a stream that is being restored.
+func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, partition uint32) error {
+	st, err := c.byNumber(ctx, auth.CreateStream, stream)
+	if err != nil || c.engine.Catalog.State().AllRead(cluster.FormatBackups) != nil { // then none was restored
+		return err
+	}
+	return c.engine.consumers.RemoveRestored(ctx, st, partition)
+}
+
+// byNumber returns a stream that is not deleted, if the client may do something with all its subjects.
+func (c *Caller) byNumber(ctx context.Context, action auth.Action, id uint64) (*cluster.Stream, error) {
+	st := c.engine.Catalog.State().Streams[id]
+	if st == nil || st.Deleted != 0 { // this node may lag
+		if err := c.engine.Catalog.Confirm(ctx); err != nil {
+			return nil, err
+		}
+		if st = c.engine.Catalog.State().Streams[id]; st == nil || st.Deleted != 0 {
+			return nil, cluster.UnknownStream(fmt.Sprintf("#%d", id), "does not exist")
+		}
+	}
+	if err := c.MayKnow(id); err != nil {
+		return nil, err
+	}
+	return st, c.May(action, st.Name, st.AllSubjects()...)
+}

@@ -1,0 +1,130 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Copy is a place that may have records of a stream; see the message of that name in the admin API.
+//
+// Backups and mirrors are clients, so they register their copies. Each is a note of the stream, with a Copy as JSON.
+type Copy struct {
+	Kind    string `json:"kind"`
+	Place   string `json:"place"`
+	By      string `json:"by,omitempty"`
+	Created int64  `json:"created,omitempty"` // Unix ms
+	Stream  string `json:"-"`
+}
+
+const (
+	copyNotePrefix = "copy."
+	mostCopies     = 64 // of one stream; concurrent calls can exceed it, but not cluster.MaxNotes
+	longestPlace   = 1 << 10
+)
+
+var registeredKinds = []string{"backup", "mirror", "restored stream"}
+
+func (c *Copy) noteName() string {
+	return fmt.Sprintf("%s%x", copyNotePrefix, wire.IDOf(c.Kind+" "+c.Place))
+}
+
+func registeredCopies(st *cluster.Stream) (all []Copy) {
+	for name, note := range st.Notes {
+		var one Copy
+		if strings.HasPrefix(name, copyNotePrefix) && json.Unmarshal([]byte(note), &one) == nil {
+			all = append(all, one)
+		}
+	}
+	return all
+}
+
+// AddCopy registers a copy of a stream. It writes nothing if the copy is registered.
+func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string) error {
+	st, err := c.byNumber(ctx, auth.Read, stream)
+	if err != nil {
+		return err
+	}
+	one := Copy{Kind: kind, Place: place, By: c.id.Name, Created: c.engine.Config().Clock().UnixMilli()}
+	if one.By == "" && c.id.Remote.IsValid() {
+		one.By = c.id.Remote.Addr().String()
+	}
+	switch {
+	case !slices.Contains(registeredKinds, kind) || place == "" || len(place) > longestPlace || strings.ContainsFunc(place, unicode.IsControl):
+		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
+			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters", registeredKinds, longestPlace)}
+	case st.Notes[one.noteName()] != "":
+		return nil
+	case len(registeredCopies(st)) >= mostCopies:
+		return &wire.Error{Code: wire.CodeLimit, Value: mostCopies, Message: fmt.Sprintf(
+			"stream %q has %d registered copies: remove old ones with `tidewire stream copies %[1]s --forget`", st.Name, mostCopies)}
+	}
+	note, err := json.Marshal(one)
+	if err == nil {
+		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: cluster.Notes{one.noteName(): string(note)}})
+	}
+	return err
+}
+
+// ForgetCopy removes the registered copies at a place, and reports whether there were any.
+func (c *Caller) ForgetCopy(ctx context.Context, st *cluster.Stream, place string) (found bool, err error) {
+	if err := c.mayErase(st, ""); err != nil {
+		return false, err
+	}
+	gone := make(cluster.Notes)
+	for _, one := range registeredCopies(st) {
+		if one.Place == place {
+			gone[one.noteName()] = ""
+		}
+	}
+	if len(gone) > 0 {
+		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: gone})
+	}
+	return len(gone) > 0, err
+}
+
+// Copies returns the places that an erasure of the filter does not reach. An empty filter stands for any erasure.
+// partial says that more queues may have dead letters.
+func (c *Caller) Copies(ctx context.Context, st *cluster.Stream, filter string) (all []Copy, partial bool, err error) {
+	if err := c.mayErase(st, filter); err != nil {
+		return nil, false, err
+	}
+	all, partial = c.deadLetters(ctx, st, cmp.Or(filter, ">"))
+	all = append(all, registeredCopies(st)...)
+	if st.Mirror != nil {
+		all = append(all, Copy{Kind: "mirror source", Place: st.Mirror.Source})
+	}
+	slices.SortFunc(all, func(a, b Copy) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Place, b.Place), cmp.Compare(a.By, b.By))
+	})
+	return slices.Compact(all), partial, nil
+}
+
+// deadLetters returns where the queues of a stream put the records that match a filter, once for each partition.
+func (c *Caller) deadLetters(ctx context.Context, st *cluster.Stream, filter string) (all []Copy, partial bool) {
+	found, complete := c.engine.consumers.OfStream(ctx, st)
+	for _, q := range found {
+		if q.Config.DeadLetter == "" || !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+			continue
+		}
+		if scope.Authorize(c.MayUnaudited, q.Name, new(q.Scope().ToLook()), nil) != nil {
+			complete = false
+			continue
+		}
+		one := Copy{Kind: "dead letters", Place: q.Config.DeadLetter, By: q.Name}
+		if to := c.engine.Catalog.State().StreamOf(one.Place); to != nil && c.Could(auth.Describe, to.Name, to.AllSubjects()...) {
+			one.Stream = to.Name
+		}
+		all = append(all, one)
+	}
+	return all, !complete
+}
