@@ -71,13 +71,21 @@ const (
 
 	opSetAutopilot op = "set-autopilot"
 	opAct          op = "autopilot-acts"
+
+	opBeginRecovery   op = "begin-recovery"
+	opMeasureRecovery op = "measure-recovery"
+	opEndRecovery     op = "end-recovery"
+	opNoteLoss        op = "note-loss"
+	opDismissLoss     op = "dismiss-loss"
 )
 
 // opFormat is the format that introduced each operation.
 var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
-	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot}
+	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
+	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
+	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -131,6 +139,11 @@ type command struct {
 	Zones  zones   `json:"zones,omitempty"` // new partitions are spread over them
 	Mode   Mode    `json:"mode,omitempty"`
 	Action *Action `json:"action,omitempty"`
+
+	// Since format 16.
+	Generation uint16    `json:"generation,omitempty"` // that Group must have
+	Recovery   *Recovery `json:"recovery,omitempty"`
+	Losses     []Loss    `json:"losses,omitempty"`
 
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -336,7 +349,9 @@ var (
 		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
 	moveChanges = map[op]func(*State, *command) (*State, error){
 		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved,
-		opSetAutopilot: setAutopilot, opAct: act}
+		opSetAutopilot: setAutopilot, opAct: act,
+		opBeginRecovery: beginRecovery, opMeasureRecovery: measureRecovery, opEndRecovery: endRecovery,
+		opNoteLoss: noteLoss, opDismissLoss: dismissLoss}
 )
 
 // skipMargin is how many stream and producer ids skip passes over. A newer catalog cannot have given out that many since the copy

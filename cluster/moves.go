@@ -132,7 +132,7 @@ func (s *State) mayMove(st *Stream, p *Partition, target []uint64) bool {
 
 // mayGo reports whether target is a new and possible place for the replicas of p.
 func (s *State) mayGo(st *Stream, p *Partition, target []uint64) bool {
-	if st.Deleted != 0 || !s.fits(st, target) || slices.Equal(target, p.Wanted()) {
+	if st.Deleted != 0 || p.Recovery != nil || !s.fits(st, target) || slices.Equal(target, p.Wanted()) {
 		return false
 	}
 	return !slices.ContainsFunc(without(target, p.Nodes...), func(id uint64) bool { return !s.Nodes[id].open() || slices.Contains(p.Leaving, id) })
@@ -157,7 +157,7 @@ func moved(s *State, cmd *command) (*State, error) {
 		return nil, unknownGroup(cmd.Group)
 	case p.Target == nil && slices.Equal(p.Nodes, cmd.Target): // repeated
 		return s, nil
-	case p.Since != cmd.Since || !slices.Equal(p.Target, cmd.Target):
+	case p.Recovery != nil || p.Since != cmd.Since || !slices.Equal(p.Target, cmd.Target):
 		return nil, &StreamError{st.Name, 0, fmt.Sprintf("the replicas of group %d shall be on nodes %v by now, not %v", p.Group, p.Wanted(), cmd.Target), ErrChanged}
 	}
 	return s.editPartitions(func(_ *Stream, p *Partition) bool {

@@ -36,6 +36,11 @@ type Partition struct {
 	// Since format 12.
 	ByAutopilot bool  `json:"by_autopilot,omitempty"` // the autopilot has set Target
 	Piloted     int64 `json:"piloted,omitempty"`      // when it last did, Unix ms; 0 if that move was cancelled
+
+	// Since format 16.
+	Generation uint16    `json:"generation,omitempty"` // counts recoveries; replicas of different generations refuse each other
+	Recovery   *Recovery `json:"recovery,omitempty"`   // nil unless one is under way
+	Losses     []Loss    `json:"losses,omitempty"`     // ordered by offset
 }
 
 // old returns the nodes that had the replicas before the present move.

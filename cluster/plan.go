@@ -134,7 +134,7 @@ func (p *planner) longDown(id uint64) bool {
 
 // repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of them.
 func (p *planner) repair(part *planned) {
-	if p.fits(part.stream, part.want) || !part.moves && p.room <= 0 {
+	if part.Recovery != nil || p.fits(part.stream, part.want) || !part.moves && p.room <= 0 {
 		return
 	}
 	if nodes := p.target(part); nodes != nil {

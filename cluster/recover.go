@@ -14,9 +14,12 @@ import (
 // all other nodes count as lost disks: new nodes replace them, and their old data are refused.
 //
 // held are the groups of which the node has a log. The caller makes the node their only member (raft.Recover). All other partitions begin anew
-// on this node, without records.
+// on this node, without records. When the node starts, it recovers each partition that may lack records (Recovery).
 func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint64) error {
 	cmd := command{Op: opRecover, Now: time.Now().UnixMilli(), Node: survivor.ID, Held: held}
+	if survivor.Formats >= FormatKnownLosses {
+		cmd.uses = FormatKnownLosses
+	}
 	cmd.Format = cmd.format()
 	b, err := json.Marshal(&cmd)
 	if err != nil {
@@ -59,8 +62,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 			}
 		}
 	}
-	return next.editPartitions(func(_ *Stream, p *Partition) bool {
-		nodes := p.Wanted()
+	return next.editPartitions(func(st *Stream, p *Partition) bool {
+		old, nodes := *p, p.Wanted()
 		if !slices.Contains(nodes, me.ID) {
 			nodes = append([]uint64{me.ID}, nodes[1:]...)
 		}
@@ -68,6 +71,13 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 			*p = Partition{Group: group, Nodes: []uint64{me.ID}, Servers: []raft.ServerID{me.Server()}}
 		} else {
 			*p = Partition{Group: p.Group, Nodes: nodes, Servers: p.Servers, Moved: true}
+		}
+		p.Generation, p.Losses = old.Generation, old.Losses
+		switch r := old.Recovery; {
+		case r != nil && r.Server == me.Server() && r.Resume != 0 && p.Group == old.Group: // its log may have skipped offsets
+			p.Recovery = r
+		case cmd.Format >= FormatKnownLosses && (r != nil || !slices.Equal(old.Nodes, []uint64{me.ID})):
+			p.beginRecovery(st, Recovery{Node: me.ID, Server: me.Server(), Cause: LostInClusterRecovery})
 		}
 		return true
 	}), &survivor, nil

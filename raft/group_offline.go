@@ -25,7 +25,7 @@ func SnapshotState(data []byte) ([]byte, error) {
 // Reconcile can then add others. Call it while the group is stopped, and only on one survivor: the one whose log reaches furthest.
 //
 // Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
-// majority of them would elect a leader of their own.
+// majority of them would elect a leader of their own, unless the group gets a new generation (Mux.Generation).
 func Recover(log *storage.Log, stable *Stable, server ServerID) error {
 	return RecoverWith(log, stable, server, nil)
 }
@@ -50,6 +50,33 @@ func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []by
 	return log.Append([]storage.Entry{{
 		Index: b.Last + 1, Term: term, Type: uint8(hraft.LogConfiguration), Payload: configurationOf([]ServerID{server}),
 	}}, b.Last)
+}
+
+// RecoverPartition is Recover for a partition whose next record must get at least the offset resume. The offsets up to
+// there stay free. It can be repeated after a crash.
+func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
+	if err := Recover(log, stable, server); err != nil {
+		return err
+	}
+	b, ms := log.Bounds(), lastTime(log)
+	var entries []storage.Entry
+	for at := b.End; at < resume; at += maxRecords {
+		free := uint32(min(resume-at, maxRecords))
+		entries = append(entries, storage.Entry{Index: b.Last + 1 + storage.Index(len(entries)), Term: b.LastTerm,
+			Type: uint8(hraft.LogCommand), Records: free, Time: ms, Payload: restoredEntry(at, free, ms, 0, nil)})
+	}
+	return log.Append(entries, b.Last)
+}
+
+// lastTime returns the time of the last readable entry with records, in Unix ms; the current time if there is none.
+func lastTime(log *storage.Log) int64 {
+	b := log.Bounds()
+	for i := b.Last; i >= max(b.First, 1); i-- {
+		if e, err := log.Header(i); err == nil && e.Records > 0 {
+			return e.Time
+		}
+	}
+	return time.Now().UnixMilli()
 }
 
 // boltStoreBucket is the bucket in which raft-boltdb stores everything except the log.

@@ -56,6 +56,8 @@ func TestClusterRecover(t *testing.T) {
 	var preview struct {
 		Partitions []struct {
 			Stream, Missing string
+			Partition       int
+			End             int `json:"end_offset"`
 			Next            int `json:"next_offset"`
 		}
 	}
@@ -65,10 +67,11 @@ func TestClusterRecover(t *testing.T) {
 	var said []string
 	for _, p := range preview.Partitions {
 		if p.Stream != c.journal.Stream {
-			said = append(said, fmt.Sprint(p.Stream, " ", p.Missing, " ", p.Next))
+			said = append(said, fmt.Sprint(p.Stream, " ", p.Missing, " ", p.End, " ", p.Next))
 		}
 	}
-	if slices.Sort(said); !slices.Equal(said, []string{"orders newer 3", "single all 0", "single all 0", "single nothing 0"}) {
+	if slices.Sort(said); !slices.Equal(said, []string{"orders newer 3 1000000000000",
+		"single all 0 1000000000000", "single all 0 1000000000000", "single nothing 0 0"}) {
 		t.Errorf("the preview says %q", said)
 	}
 	if contents(t, left.Dir()) != before {
@@ -89,6 +92,19 @@ func TestClusterRecover(t *testing.T) {
 		}
 	}
 	left.Start()
+	if why, _ := run("why", "orders", "--server", left.Address()); !strings.Contains(why, "from offset 3 on") {
+		t.Errorf("why says:\n%s", why)
+	}
+	fails("were lost with their replicas", "sub", "orders", "--from", "first", "--no-follow", "--server", left.Address())
+	c.journal.Recovered = make(map[int]uint64)
+	for _, p := range preview.Partitions {
+		if p.Stream == c.journal.Stream {
+			c.journal.Recovered[p.Partition] = uint64(p.End)
+		}
+		if p.Next > p.End {
+			c.Tidewire("partition", "dismiss", p.Stream, fmt.Sprint(p.Partition), "--yes")
+		}
+	}
 	c.journal.MustCheck(t, left.Address())
 	c.Tidewire("pub", "orders", "4")
 	for _, key := range strings.Fields("a b c d e f") {

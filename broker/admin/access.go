@@ -63,6 +63,10 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.ClusterService/Rebalance":          auth.ChangeNodes,
 	"/tidewire.admin.v1.ClusterService/ListMoves":          auth.DescribeNode,
 
+	"/tidewire.admin.v1.PartitionService/RecoverPartition": auth.ChangeNodes,
+	"/tidewire.admin.v1.PartitionService/ListLosses":       auth.DescribeNode, // of a stream that the caller may see
+	"/tidewire.admin.v1.PartitionService/DismissLosses":    auth.ChangeNodes,
+
 	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
 

@@ -139,6 +139,7 @@ type Server struct {
 	adminv1.UnsafeConfigServiceServer
 	adminv1.UnsafeClusterServiceServer
 	adminv1.UnsafeAutopilotServiceServer
+	adminv1.UnsafePartitionServiceServer
 	adminv1.UnsafeConsumerServiceServer
 	adminv1.UnsafeQueueServiceServer
 	adminv1.UnsafeFindingServiceServer
@@ -200,6 +201,7 @@ func New(cfg Config) *Server {
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), cfg.Quotas)
 	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), cfg.Backups)
 	s.grpc.RegisterService(s.reads(adminv1.AutopilotService_ServiceDesc), s)
+	s.grpc.RegisterService(s.reads(adminv1.PartitionService_ServiceDesc), s)
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)
 	}

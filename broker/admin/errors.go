@@ -170,6 +170,8 @@ func ours(err error) *failure {
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
 	case errors.Is(err, cluster.ErrUnsafe):
 		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
+	case errors.As(err, new(*RecoveryRefusedError)):
+		return &failure{explain.NotRecoverable, "NOT_RECOVERABLE", codes.FailedPrecondition, "", err.Error()}
 	case errors.Is(err, cluster.ErrLiving):
 		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}
 	}

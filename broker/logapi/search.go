@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/admin"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/offsets"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -293,6 +294,12 @@ func (sc *scan) backward(ctx context.Context) error {
 		}
 		if sc.end = begin; len(newest) == room {
 			sc.end = newest[0].Offset
+		}
+		if len(newest) == 0 && window == largestWindow { // a recovery skips very many offsets
+			sc.end = offsets.GapStart(sc.start, sc.end, largestWindow, func(from, to uint64) bool {
+				records, next, err := sc.read(ctx, from, to, firstFetchBytes)
+				return err == nil && len(records) == 0 && next >= to
+			})
 		}
 		slices.Reverse(newest)
 		sc.hits = append(sc.hits, newest...)

@@ -145,7 +145,8 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	if out.Messages = end - first; end > start { // without an index: the log has as many bytes as all its records
 		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
 	}
-	if rules := s.held.Rules(); s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
+	recovered := s.log.Stream().Partitions[0].Span(start, end) < end-start // the offsets do not tell how many records there are
+	if rules := s.held.Rules(); recovered || s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
 		err := s.held.Look(func(x *index.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
 			out.Subjects = len(x.ByName)

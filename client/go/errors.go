@@ -64,7 +64,7 @@ var (
 	ErrWrongCluster     = sentinel(wire.CodeWrongCluster)    // the node belongs to another cluster
 	ErrNotLeader        = sentinel(wire.CodeNotLeader)       // the partition has no leader at the moment
 	ErrOffsetRange      = sentinel(wire.CodeOffsetRange)     // no record has this offset; Value is the log start or the high watermark
-	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are damaged in every copy; Value is the first offset after them
+	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are damaged in every copy, or lost in a recovery; Value is the first offset after them
 	ErrChecksum         = sentinel(wire.CodeBadChecksum)     // a batch arrived damaged
 	ErrMalformed        = sentinel(wire.CodeMalformed)       // the bytes do not decode
 	ErrUnsupported      = sentinel(wire.CodeUnsupported)     // the node does not support this

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -165,9 +166,24 @@ func (c *Client) lastMatching(ctx context.Context, st *stream, partition uint32,
 			at = found[uint64(len(found))-take]
 			n -= take
 		}
-		high = low
+		if high = low; len(found) == 0 && step == mostStep { // a recovery skips very many offsets
+			high = offsets.GapStart(start, high, mostStep, func(from, to uint64) bool {
+				return c.noneMatch(ctx, st, partition, filter, from, to)
+			})
+		}
 	}
 	return at, nil
+}
+
+// noneMatch reports whether one fetch shows that no record of [from, to) matches filter.
+func (c *Client) noneMatch(ctx context.Context, st *stream, partition uint32, filter string, from, to uint64) bool {
+	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
+		MaxBytes: 64 << 10, Read: wire.ReadMinOffset, MinOffset: to - 1, Filter: filter})
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Code == wire.CodeDataLoss && e.Value >= to
+	}
+	m := matcher{filter: filter}
+	return err == nil && got.Next >= to && m.part(got, from, to) == nil && len(m.found) == 0
 }
 
 // matching returns the offsets in [from, to) of the records that match filter. It also returns where the log starts:

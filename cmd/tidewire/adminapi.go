@@ -259,6 +259,7 @@ func adminJSON(s *adminv1.Stream) streamJSON {
 	out.KeepLatest, out.Sealed, out.Former = s.KeepLatest, s.Sealed, s.FormerSubjects
 	out.setTiering(s)
 	out.setIDWindow(s)
+	out.setSkipped(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
 		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())

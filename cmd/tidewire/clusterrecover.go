@@ -33,7 +33,8 @@ type recoveredPartitionJSON struct {
 	Stream    string     `json:"stream" doc:"name of the stream"`
 	Deleted   bool       `json:"deleted,omitempty" doc:"the stream is deleted, and can be undeleted"`
 	Partition uint32     `json:"partition" doc:"number of the partition"`
-	Missing   string     `json:"missing" doc:"what may be missing: nothing; newer, for records from next_offset on; or all"`
+	Missing   string     `json:"missing" doc:"what may be missing: nothing; newer, for records from end_offset on; or all"`
+	End       uint64     `json:"end_offset" doc:"offset after the last record that the node has"`
 	Next      uint64     `json:"next_offset" doc:"offset that the next record gets"`
 	Last      *time.Time `json:"last_time,omitempty" doc:"when the last record that the node has was stored"`
 	Copying   bool       `json:"copying,omitempty" doc:"the replica was new, and may lack many records"`
@@ -54,7 +55,7 @@ lost for good. If the other nodes are only down, start them instead.
 
 Stop all nodes and programs first, and copy the directory. The command shows what the node
 has of each partition, and asks before it changes anything. Records that only the lost nodes
-had are gone, and new records get their offsets.
+had are gone, and the partitions skip far ahead, so that no offset is used twice.
 
 Afterwards, start the node as usual, and then a new node in place of each lost one, with an
 empty directory and --replace. The cluster refuses the old data of all other nodes.
@@ -122,7 +123,7 @@ func toRecoveryJSON(r *broker.Recovery) recoveryJSON {
 		out.Lost = append(out.Lost, lostNodeJSON{n.ID, n.Address})
 	}
 	for _, p := range r.Partitions {
-		j := recoveredPartitionJSON{Stream: p.Stream, Deleted: p.Deleted, Partition: p.Number, Missing: "newer", Next: p.End, Copying: p.Copying, Damaged: p.Damaged}
+		j := recoveredPartitionJSON{Stream: p.Stream, Deleted: p.Deleted, Partition: p.Number, Missing: "newer", End: p.End, Next: p.Next, Copying: p.Copying, Damaged: p.Damaged}
 		switch {
 		case p.Only:
 			j.Missing = "nothing"
@@ -151,9 +152,9 @@ func (a *app) printRecovery(r *recoveryJSON) {
 		}
 		switch {
 		case p.Missing == "all":
-			missing = "ALL RECORDS: this node has no replica; it begins again at offset 0"
+			missing = "ALL RECORDS: this node has no replica"
 		case p.Missing == "newer":
-			missing = fmt.Sprintf("records from offset %d on", p.Next)
+			missing = fmt.Sprintf("records from offset %d on", p.End)
 		}
 		if p.Copying && p.Missing == "newer" {
 			missing += "; THE REPLICA WAS STILL BEING COPIED"

@@ -136,7 +136,7 @@ func (a *app) root() *cobra.Command {
 		}
 	}
 	add("node", a.devCommand(), a.serverCommand(), a.configCommand(), a.certCommand())
-	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.consumerCommand(), a.clientCommand(), a.kvCommand(), a.contextCommand(), a.nodeCommand(), a.clusterCommand(), a.autopilotCommand(),
+	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.partitionCommand(), a.consumerCommand(), a.clientCommand(), a.kvCommand(), a.contextCommand(), a.nodeCommand(), a.clusterCommand(), a.autopilotCommand(),
 		a.backupCommand(), a.mirrorCommand(), a.aclCommand(), a.quotaCommand(), a.tokenCommand(), a.applyCommand(), a.exportCommand())
 	add("look", a.healthCommand(), a.whyCommand(), a.topCommand(), a.forecastCommand(), a.benchCommand(), a.logCommand(), a.explainCommand(), a.generateCommand(), a.demoCommand())
 	root.AddCommand(a.versionCommand(), a.manCommand(root))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,6 +78,7 @@ type partitionJSON struct {
 	Leader        uint64 `json:"leader" doc:"number of the node that leads the partition; 0 if no leader answers: offsets and bytes are then not known, and may be 0"`
 	LeaderAddress string `json:"leader_address,omitempty" doc:"address of the leader"`
 	Epoch         uint64 `json:"epoch" doc:"epoch of the leader"`
+	Skipped       uint64 `json:"skipped_offsets,omitempty" doc:"offsets from first_offset on that recoveries have skipped"`
 
 	Replicas []replicaJSON `json:"replicas,omitempty" doc:"replicas of the partition; only in stream show, and only if the stream has several replicas"`
 }
@@ -94,9 +96,19 @@ func toJSON(st *client.Stream) streamJSON {
 		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted,
 		Records: st.Records(), Bytes: st.Bytes(), Unknown: unknown(st), Partitions: []partitionJSON{}}
 	for _, p := range st.Partitions {
-		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, nil})
+		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, 0, nil})
 	}
 	return out
+}
+
+// setSkipped leaves the offsets that recoveries have skipped out of the number of records. Only the admin API knows them.
+func (j *streamJSON) setSkipped(s *adminv1.Stream) {
+	for i, p := range s.GetPartitionStates() {
+		if i < len(j.Partitions) && p.SkippedOffsets <= j.Partitions[i].Next-j.Partitions[i].First {
+			j.Partitions[i].Skipped = p.SkippedOffsets
+			j.Records -= p.SkippedOffsets
+		}
+	}
 }
 
 // keepsOf is what a stream keeps, in words.
@@ -213,11 +225,11 @@ func (a *app) streamLsCommand() *cobra.Command {
 }
 
 // described returns the streams by their numbers, with what the native protocol does not tell. Without the admin API there is no answer.
-func (cn *connection) described(ctx context.Context) map[uint64]*adminv1.Stream {
+func (cn *connection) described(ctx context.Context, partitions bool) map[uint64]*adminv1.Stream {
 	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		for token := ""; ; {
-			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
+			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, ShowPartitions: partitions})
 			for _, st := range page.GetStreams() {
 				out[st.Id] = st
 			}
@@ -231,11 +243,13 @@ func (cn *connection) described(ctx context.Context) map[uint64]*adminv1.Stream 
 
 func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams []client.Stream, names bool) error {
 	out := []streamJSON{}
-	described := cn.described(ctx)
+	maySkip := func(st client.Stream) bool { return st.Records() > math.MaxUint32 } // a recovery skips more offsets
+	described := cn.described(ctx, slices.ContainsFunc(streams, maySkip))
 	for i := range streams {
 		st := toJSON(&streams[i])
 		st.KeepLatest, st.Finished = described[st.ID].GetKeepLatest(), described[st.ID].GetRemovesFinished()
 		st.setIDWindow(described[st.ID])
+		st.setSkipped(described[st.ID])
 		out = append(out, st)
 	}
 	return v.print(out, func() {
@@ -254,19 +268,19 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
-			a.headed(streamRows(streams, described, v.wide()))
+			a.headed(streamRows(streams, out, described, v.wide()))
 		}
 	})
 }
 
-func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, wide bool) [][]string {
+func streamRows(streams []client.Stream, shown []streamJSON, described map[uint64]*adminv1.Stream, wide bool) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
 	}
 	for i := range streams {
 		st, more := &streams[i], described[streams[i].ID]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st, &shown[i]), bytesOf(st),
 			keepsOf(st, more.GetKeepLatest()) + untilFinished(more.GetRemovesFinished())}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))

@@ -17,6 +17,7 @@ const (
 	troubleHangs            // its disk hangs
 	troubleFull             // its disk is full
 	troubleBlank            // it is new, and there is no leader from which it could copy
+	troubleDoubt            // it may lack entries that it has acknowledged, and waits for a node that cannot answer
 	troubleCopies           // it is new, or not open yet
 	troubleLags             // it lacks records that were committed some seconds ago
 	troubleStarting         // its node has not caught up since its start
@@ -25,6 +26,7 @@ const (
 
 // troubleTexts complete a sentence that begins with a node.
 var troubleTexts = map[trouble]string{troubleDown: "is down", troubleUnseen: "does not answer", troubleHangs: "has a disk that hangs", troubleFull: "has a full disk",
+	troubleDoubt: "may have lost records that it acknowledged",
 	troubleBlank: "has lost its copy", troubleCopies: "still copies records", troubleLags: "lags", troubleStarting: "catches up after its start", troubleStopping: "is stopping"}
 
 // passing reports whether the replica may well count at present. CanStop does not rely on it.
@@ -63,6 +65,8 @@ func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
 		return troubleHangs
 	case n.Activity.GetDiskFull() && r.End != catalogEnd:
 		return troubleFull
+	case g.Leader == 0 && len(s.waitsFor(g, r)) > 0:
+		return troubleDoubt
 	case r.Blank && g.Leader == 0:
 		return troubleBlank
 	case !r.Votes:
@@ -129,7 +133,9 @@ func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, troubl
 
 // answers reports whether a group can have a leader without a node. It then serves readers and consumers, also if it has no room for records.
 func (s *Snapshot) answers(g *Group, without uint64) bool {
-	return s.commitsWithout(g, without, func(t trouble) bool { return t != troubleDown && t != troubleHangs && t != troubleBlank })
+	return s.commitsWithout(g, without, func(t trouble) bool {
+		return t != troubleDown && t != troubleHangs && t != troubleBlank && t != troubleDoubt
+	})
 }
 
 // stopped returns the partitions of a stream that cannot commit. It leaves out those whose replicas are only being opened.

@@ -18,6 +18,8 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked), "Node %d is cut off: it reaches no other node.", s.Asked).unsettling().
 			because("Connections to the others get no reply at all. They may go on without it, unless their machines are off.").
 			do("Repair the network of its machine.").do("Ask another node what works:", "why", "--server", s.Addresses()[1])
+	case s.examineCatalogDoubt(found):
+		return // the node may not know who votes
 	case !s.commits(catalog):
 		found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted.").unsettling().
 			because("That needs %d of the %d nodes that vote, but %s.", len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
@@ -81,7 +83,7 @@ func (st *Stream) groups(numbers []uint32) (all []*Group) {
 }
 
 // adviseMending says what helps groups that cannot commit.
-func (s *Snapshot) adviseMending(f *Finding, groups []*Group) *Finding {
+func (s *Snapshot) adviseMending(f *Finding, streams []*Stream, groups []*Group) *Finding {
 	lost := func(g *Group) bool {
 		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool { return s.troubleOf(g, &r) != troubleBlank })
 		return 2*len(blank) >= len(g.voters())
@@ -89,10 +91,8 @@ func (s *Snapshot) adviseMending(f *Finding, groups []*Group) *Finding {
 	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {
 		f.do("Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself.")
 	}
-	if slices.ContainsFunc(groups, lost) {
-		f.do("A partition that has lost half of its copies elects no leader again. Save its records, delete the stream, and create it with three replicas. "+
-			"Without a backup, this prints the records that are left; stop it when no more come:", "sub", "FILTER", "--from", "first", "--json")
-	}
+	s.explainDoubts(f, groups)
+	s.adviseRecovery(f, streams)
 	return f
 }
 
@@ -116,7 +116,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if len(stopped) > 0 {
 		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
 			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
-		s.adviseMending(f, groups).Streams = stopped
+		s.adviseMending(f, streams, groups).Streams = stopped
 	}
 	if len(electing) > 0 {
 		found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling().
@@ -133,7 +133,7 @@ func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 		} else {
 			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
 		}
-		s.adviseMending(f, st.groups(stopped)).do("See where the replicas are:", "stream", "show", st.Name)
+		s.adviseMending(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:", "stream", "show", st.Name)
 	}
 	if electing := s.electing(st); len(electing) > 0 {
 		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).

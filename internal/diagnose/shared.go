@@ -88,6 +88,9 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		switch d.Repair {
 		case RepairLost:
 			f.because("No node has a good copy, so these records are lost.").Level = LevelProblem
+			if s.knowsLoss(d) {
+				f.adviseDismissal(d.Stream, d.Partition)
+			}
 		case RepairWaits:
 			f.because("They will be fetched again when a node with a good copy answers.")
 		case RepairNever:

@@ -63,6 +63,8 @@ type NodeFacts struct {
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
 
+	CatalogUnheard []uint64 // Replica.Unheard of its replica of the catalog
+
 	DiskSpare uint64           // bytes of spare segments, which it can free at once
 	Freeing   bool             // it has just removed a replica, and the free space may not show that yet
 	Stored    map[uint64]int64 // bytes of its replicas, by group
@@ -126,6 +128,10 @@ type Group struct {
 	Replicas []Replica
 	Earlier  uint64 // the high watermark of some seconds ago
 	Bytes    uint64 // size of its records, also of those in the object store
+
+	Losses     []Loss
+	Recovering bool   // the other replicas are not back after a recovery
+	Survivor   uint64 // the node that has to end a recovery; 0 if none is under way
 }
 
 // Replica is one node's copy of a partition. Votes and End are zero if the node does not answer, or has not opened it.
@@ -135,6 +141,9 @@ type Replica struct {
 	Votes   bool
 	Blank   bool   // it is open and does not vote, in a group that has had a leader. Only a leader can make it a voter
 	End     uint64 // the first offset that it lacks
+
+	Doubt   bool     // it may lack entries that it has acknowledged
+	Unheard []uint64 // the nodes for whose answer it waits because of that
 }
 
 // NewSnapshot joins the parts of a state. It leaves out a stream that was created or deleted between them.

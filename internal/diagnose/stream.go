@@ -69,6 +69,8 @@ func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
 	if asked {
 		s.examinePartitions(found, st)
 	}
+	s.examineLosses(found, st)
+	examineRecovered(found, st)
 	if st.Restoring && st.Mirror == nil {
 		found.add(levelWarning, "stream-restoring", st.About(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
 			do("If the restore was interrupted, run the same tidewire backup restore again.")

@@ -18,6 +18,7 @@ const (
 	UnknownClient   ID = 4114
 	ClientsUnlisted ID = 4115
 	GroupInUse      ID = 4116
+	NotRecoverable  ID = 4117
 )
 
 var adminEntries = []Entry{
@@ -77,4 +78,8 @@ var adminEntries = []Entry{
 	{GroupInUse, "a Kafka group has members",
 		"Kafka clients keep their positions in memory. So nobody can move or remove the consumer of a group while the group has members that read its streams.",
 		"Stop the programs of the group, and repeat the command. A program that was killed stays a member for its `session.timeout.ms`."},
+	{NotRecoverable, "partition recovery refused",
+		"`tidewire partition recover` discards all replicas but one. So it refuses a partition that has a leader or can elect one, " +
+			"and one whose replicas it cannot compare. Nothing was changed.",
+		"`tidewire why STREAM` says what the partition needs, if anything."},
 }

@@ -131,8 +131,8 @@ var wireEntries = []Entry{
 		"The offset is below the first record that the partition keeps, or above the next one that it will store.",
 		"Read with --from first, or look at the available offsets with `tidewire stream show NAME`."},
 	{Wire(61), "data lost",
-		"A range of offsets is damaged on disk, and no good copy exists. Clients can continue to read after the range.",
-		"Look for the name of the damaged file in the node's log. " +
+		"A range of offsets is damaged on disk and no good copy exists, or a recovery has skipped it. Clients can continue to read after the range.",
+		"`tidewire partition losses STREAM` lists the known losses. For damage, look for the name of the file in the node's log. " +
 			"To list all damage, stop the node and run `tidewire log verify` on its data directory."},
 	{Wire(62), "too much credit",
 		"A subscription has given the node more credit than the protocol allows.",

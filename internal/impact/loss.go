@@ -69,14 +69,18 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 			continue
 		}
 		records, bytes := beyond(p, keep, young)
-		out.of += p.HighWatermark - p.StartOffset
+		out.of += recordsOf(p)
 		out.records += records
 		out.bytes += bytes
 		if records > 0 {
-			out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, prose.Count(records), prose.Plural(p.HighWatermark-p.StartOffset, "record"), prose.Size(bytes)))
+			out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, prose.Count(records), prose.Plural(recordsOf(p), "record"), prose.Size(bytes)))
 		}
 	}
 	return out
+}
+
+func recordsOf(p *adminv1.Partition) uint64 {
+	return p.HighWatermark - p.StartOffset - p.SkippedOffsets
 }
 
 // firstSince returns the offset of the first record stored after since. If there is none, it returns the offset that the next record
@@ -95,7 +99,7 @@ func firstSince(ctx context.Context, cl *client.Client, stream string, partition
 // beyond estimates how many records and bytes of p are beyond the limits in keep. young is the offset of the first record within the
 // age limit.
 func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (records, bytes uint64) {
-	held, total := p.HighWatermark-p.StartOffset, p.Bytes+p.ArchivedBytes
+	held, total := recordsOf(p), p.Bytes+p.ArchivedBytes
 	if young > p.StartOffset {
 		records = min(young-p.StartOffset, held)
 	}

@@ -75,6 +75,9 @@ func (j *Journal) check(r *Reader, info *wire.StreamInfo, before [][]outcome) (*
 	c := checker{j: j, v: v, before: before}
 	for number, p := range info.Partitions {
 		c.begin(uint32(number))
+		if end, ok := j.Recovered[number]; ok {
+			p.HighWatermark = end
+		}
 		if p.Start != 0 && j.MaxBytes == 0 {
 			v.problem("partition %d begins at offset %d, but the stream has no retention", number, p.Start)
 		}

@@ -33,6 +33,9 @@ type Journal struct {
 	Replicas   int             // of each partition; more than half must acknowledge. 0: the node's default, and no check
 	Dial       client.DialFunc // connects to nodes. Default: from the network of this process
 
+	// Recovered has the end of the records of each partition that has skipped offsets and has had no publish since.
+	Recovered map[int]uint64
+
 	seed uint64
 
 	mu       sync.Mutex

@@ -48,6 +48,12 @@ func (env *Env) NodeOf(server raft.ServerID) uint64 {
 	return 0
 }
 
+// NumberIn returns the number of the node in the name of a server, also of one that was replaced.
+func NumberIn(server raft.ServerID) (node uint64) {
+	_, _ = fmt.Sscanf(string(server), "%d.", &node)
+	return node
+}
+
 // AddressOf is the address at which clients reach a server; "" if it is not known.
 func (env *Env) AddressOf(server raft.ServerID) string {
 	switch {

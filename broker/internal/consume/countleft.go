@@ -64,18 +64,18 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 		few := before <= fewLeft && *budget > countBytes/2
 		readAll := few || p.Hides()
 		for _, r := range s.left {
-			length := r.End - r.Start
+			length := p.Span(r.Start, r.End)
 			switch {
 			case wantsAll && r.Start >= settled && !readAll:
 				s.Left += length
 			case r.End == s.High && r.Start >= settled && !readAll:
 				now := c.update(known[s.ID], r)
 				a.counts.known[s.ID] = now
-				s.Left += now.records + r.End - now.End
+				s.Left += now.records + p.Span(now.End, r.End)
 				s.AtMost = s.AtMost || now.End < r.End
 			default:
 				n, until := c.count(r)
-				s.Left += n + r.End - until
+				s.Left += n + p.Span(until, r.End)
 				s.AtMost = s.AtMost || until < r.End
 			}
 		}
@@ -109,11 +109,11 @@ func (a *Partition) countMatching(filters []string, ranges []consumers.Range, bu
 	wantsAll, settled := base.CoversAll(p.Stream(), filters) && !p.Hides(), gapsBelow(p)
 	for _, r := range ranges {
 		if wantsAll && r.Start >= settled {
-			records += r.End - r.Start
+			records += p.Span(r.Start, r.End)
 			continue
 		}
 		n, until := c.count(r)
-		records += n + r.End - until
+		records += n + p.Span(until, r.End)
 		atMost = atMost || until < r.End
 	}
 	return records, atMost

@@ -41,7 +41,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			if r.Start >= r.End {
 				continue
 			}
-			lost, until := r.End-r.Start, r.End
+			lost, until := p.Span(r.Start, r.End), r.End
 			if p.Hides() || !base.CoversAll(p.Stream(), c.filters) {
 				lost, until = c.count(r)
 			}
@@ -58,7 +58,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 
 // describeLossLocked sets how many records a consumer has lost, and whether a program has yet to learn of that.
 func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
-	_, passed := consumers.Sum(c.Left(0, s.Start)) // nobody has come to these yet
+	_, passed := a.sum(c.Left(0, s.Start)) // nobody has come to these yet
 	t, counted := a.tallies[c.ID]
 	if counted && !t.vague && t.floor == c.Floor && t.to >= s.Start {
 		passed = min(passed, t.passed)

@@ -152,7 +152,7 @@ func (a *Partition) States(name string) (all []State) {
 			s.failure = &f
 		}
 		s.Rejoining = c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
-		if records, first := uint64(bounds.End-bounds.Start), max(c.Floor, start); records > 0 && high > first {
+		if records, first := p.Span(uint64(bounds.Start), uint64(bounds.End)), max(c.Floor, start); records > 0 && high > first {
 			left := high - first - min(s.Above, high-first)
 			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
 		}

@@ -28,9 +28,18 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 }
 
+// sum is consumers.Sum. Offsets that a recovery has skipped count as one record in all, so that a member is still told.
+func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count uint64) {
+	all, offsets := consumers.Sum(ranges)
+	for _, r := range ranges {
+		count += a.part.Span(r.Start, r.End)
+	}
+	return all, max(count, min(offsets, 1))
+}
+
 // passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the consumer. No member has to be told.
 func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
-	if lost, count := consumers.Sum(c.Left(0, start)); count > 0 {
+	if lost, count := a.sum(c.Left(0, start)); count > 0 {
 		a.noteLostLocked(c, lost, count)
 		a.noteToldLocked(c.ID, lost.End)
 	}
@@ -49,7 +58,7 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	g := m.group
-	lost, count := consumers.Sum(g.consumer.Left(max(r.Start, g.position), r.End))
+	lost, count := a.sum(g.consumer.Left(max(r.Start, g.position), r.End))
 	if m.gone || count == 0 {
 		return nil
 	}
@@ -63,7 +72,7 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 func (g *group) loseDeletedLocked() {
 	a := g.partition
 	deleted := consumers.Range{End: uint64(a.part.Raft.LogStart())}
-	lost, count := consumers.Sum(g.queue.Left(deleted))
+	lost, count := a.sum(g.queue.Left(deleted))
 	g.queue.Pass(deleted, &a.commands)
 	if count > 0 {
 		a.noteLostLocked(g.consumer, lost, count)

@@ -44,6 +44,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":    "GetAutopilot SetAutopilot",
 			"they concern backups":          "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
+			"they concern losses":           "RecoverPartition ListLosses DismissLosses",
 			"they concern quotas":           "ListQuotas SetQuota RemoveQuota",
 			"they concern clients":          "ListClients GetClient DisconnectClients",
 			"no other door has them":        "UndeleteStream RejectRecord CheckQueue",

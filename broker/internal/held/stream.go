@@ -152,6 +152,7 @@ func (s *Stream) Look(f func(*index.Index)) error {
 		return err
 	}
 	s.begin(r, start, young, end)
+	s.forgetDismissed(r)
 	s.setClock(now.UnixMilli())
 	defer s.reader.Leave() // an erasure waits for every reader of the file
 	if err = s.forgetErased(); err == nil {
@@ -206,6 +207,22 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	x.Keep(int(r.stream.KeepLatest))
 	if s.looked = true; x.Next < end {
 		s.learnInterest(r)
+	}
+}
+
+// forgetDismissed ends the errors about offsets that a recovery has skipped, after an operator has dismissed the loss.
+func (s *Stream) forgetDismissed(r *Rules) {
+	if len(r.stream.Partitions) == 0 {
+		return
+	}
+	for _, l := range r.stream.Partitions[0].Losses {
+		s.Mu.Lock()
+		if l.Skipped() && s.Index.LostIn(l.Start, l.End).Count > 0 {
+			if _, err := s.log.At(l.End-1, func(*Record) {}); err == nil { // the log knows the current catalog
+				s.Index.ForgetLost(l.Start, l.End)
+			}
+		}
+		s.Mu.Unlock()
 	}
 }
 

@@ -1,9 +1,13 @@
 package index
 
-import "unsafe"
+import (
+	"sort"
+	"unsafe"
+)
 
-// block has the subjects of blockSize records in a row.
+// block has the subjects of blockSize records in a row. A block without records can span a multiple of that.
 type block struct {
+	first uint64 // its first offset
 	seen  int
 	bytes uint64
 	all   uint32   // the subject of all, if each is nil; 0: there is no record
@@ -45,7 +49,23 @@ func (b *block) size(i int) uint64 {
 
 // place returns the block of an offset in [First, Next), and its place there.
 func (x *Index) place(offset uint64) (*block, int) {
-	return &x.blocks[(offset-x.First)/blockSize], int((offset - x.First) % blockSize)
+	return &x.blocks[x.blockOf(offset)], int((offset - x.First) % blockSize)
+}
+
+// blockOf returns the number of the block of an offset in [First, Next).
+func (x *Index) blockOf(offset uint64) int {
+	if n := (offset - x.First) / blockSize; n < uint64(len(x.blocks)) && x.blocks[n].first <= offset {
+		return int(n)
+	}
+	return sort.Search(len(x.blocks), func(n int) bool { return x.blocks[n].first > offset }) - 1
+}
+
+// blockEnd returns the offset after the block of an offset in [First, Next).
+func (x *Index) blockEnd(offset uint64) uint64 {
+	if n := x.blockOf(offset) + 1; n < len(x.blocks) {
+		return x.blocks[n].first
+	}
+	return x.Next
 }
 
 // change calls f, which may change how much memory the block takes.
@@ -71,7 +91,7 @@ func (x *Index) shed(number int) {
 func (x *Index) put(id uint32, count uint64) (*block, int) {
 	at := int((x.Next - x.First) % blockSize)
 	if at == 0 {
-		x.blocks = append(x.blocks, block{all: id})
+		x.blocks = append(x.blocks, block{first: x.Next, all: id})
 		x.blockBytes += new(block).memory()
 		for _, older := range []int{len(x.blocks) - 2, len(x.blocks) - sizedBlocks - 1} {
 			if older >= 0 {
@@ -82,6 +102,10 @@ func (x *Index) put(id uint32, count uint64) (*block, int) {
 	b := &x.blocks[len(x.blocks)-1]
 	if b.each == nil && id != b.all {
 		x.change(b, func() { b.open(at) })
+	}
+	if at == 0 && id == 0 && count > blockSize {
+		x.Next += count - count%blockSize
+		return b, at
 	}
 	count = min(count, uint64(blockSize-at))
 	for i := uint64(0); b.each != nil && i < count; i++ {

@@ -16,9 +16,9 @@ func (x *Index) Oldest() uint64 {
 // Find returns the first record from an offset on that the selection wants; nil wants all.
 func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	for at := max(from, x.First, x.low); at < x.Next; at++ {
-		b := &x.blocks[(at-x.First)/blockSize]
+		b, _ := x.place(at)
 		if b.seen == 0 || b.each == nil && !want.Wants(x, b.all) {
-			at += blockSize - 1 - (at-x.First)%blockSize
+			at = x.blockEnd(at) - 1
 			continue
 		}
 		if id := x.At(at); id != 0 && want.Wants(x, id) {
@@ -31,9 +31,8 @@ func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 // Count returns how many records from an offset on the selection wants.
 func (x *Index) Count(from uint64, want *Selection) (n uint64) {
 	for at := max(from, x.First); at < x.Next; {
-		i := (at - x.First) / blockSize
-		b, end := &x.blocks[i], min(x.First+(i+1)*blockSize, x.Next)
-		switch whole := at == x.First+i*blockSize; {
+		b, end := &x.blocks[x.blockOf(at)], x.blockEnd(at)
+		switch whole := at == b.first; {
 		case b.seen == 0:
 		case b.each == nil:
 			if want.Wants(x, b.all) {
@@ -42,7 +41,7 @@ func (x *Index) Count(from uint64, want *Selection) (n uint64) {
 		case whole && want == nil:
 			n += uint64(b.seen)
 		default:
-			for _, id := range b.each[at-x.First-i*blockSize:] {
+			for _, id := range b.each[at-b.first:] {
 				if id != 0 && want.Wants(x, id) {
 					n++
 				}
@@ -99,8 +98,8 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 // before returns the last record of a subject below an offset. There must be one.
 func (x *Index) before(offset uint64, id uint32) uint64 {
 	for offset--; x.At(offset) != id; offset-- {
-		if b, i := x.place(offset); b.each == nil {
-			offset -= uint64(i)
+		if b, _ := x.place(offset); b.each == nil {
+			offset = b.first
 		}
 	}
 	return offset
@@ -119,8 +118,8 @@ func (x *Index) Gaps(yield func(uint64) bool) {
 func (x *Index) In(from, to uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for at := max(from, x.First, x.low); at < min(to, x.Next); at++ {
-			if b, i := x.place(at); b.seen == 0 {
-				at += uint64(blockSize - 1 - i)
+			if b, _ := x.place(at); b.seen == 0 {
+				at = x.blockEnd(at) - 1
 			} else if x.At(at) != 0 && !yield(at) {
 				return
 			}

@@ -131,7 +131,7 @@ func (x *Index) Hide(offset uint64) {
 	b.bytes -= size
 	x.Seen--
 	x.Bytes -= size
-	if number := int((offset - x.First) / blockSize); b.seen == 0 && number < len(x.blocks)-1 {
+	if number := x.blockOf(offset); b.seen == 0 && number < len(x.blocks)-1 {
 		x.shed(number)
 	}
 	s := &x.Names[id]
@@ -192,9 +192,9 @@ func (x *Index) Trim(to uint64) {
 	x.HideRange(0, to)
 	for len(x.blocks) > 0 && x.blocks[0].seen == 0 && x.blocks[0].unstored == nil && (len(x.blocks) > 1 || to > x.Next) {
 		x.blockBytes -= x.blocks[0].memory()
+		x.First = x.blockEnd(x.First)
 		x.blocks[0] = block{}
 		x.blocks = x.blocks[1:]
-		x.First += blockSize
 	}
 	x.Pass(to)
 }

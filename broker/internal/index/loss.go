@@ -36,6 +36,11 @@ func (x *Index) PassLost(to uint64) {
 	}
 }
 
+// ForgetLost turns the lost records of [from, to) into an ordinary gap.
+func (x *Index) ForgetLost(from, to uint64) {
+	x.lost = slices.DeleteFunc(x.lost, func(l Loss) bool { return from <= l.Start && l.End <= to })
+}
+
 // LostIn returns the records of [from, to) that PassLost has passed, unless they are deleted by now.
 func (x *Index) LostIn(from, to uint64) (lost Loss) {
 	for _, l := range x.lost {

@@ -46,7 +46,7 @@ func (x *Index) Unstored() (all offsets.Set) {
 		}
 		for i, word := range x.blocks[n].unstored {
 			for ; word != 0; word &= word - 1 {
-				at := x.First + uint64(n*blockSize+i*64+bits.TrailingZeros64(word))
+				at := x.blocks[n].first + uint64(i*64+bits.TrailingZeros64(word))
 				all.Append(offsets.Range{Start: at, End: at + 1})
 			}
 		}
@@ -59,7 +59,7 @@ func (x *Index) Stored(r offsets.Range) {
 	x.HideRange(r.Start, r.End)
 	for at, end := max(r.Start, x.First), min(r.End, x.Next); at < end; {
 		b, i := x.place(at)
-		count := min(end-at, uint64(blockSize-i))
+		count := min(end, x.blockEnd(at)) - at
 		if at += count; b.unstored == nil {
 			continue
 		}

@@ -85,7 +85,7 @@ func addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, replicas map[ui
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
 		furthest := furthestOf(replicas[p.Group])
-		to.Records += furthest.High - min(furthest.Start, furthest.High)
+		to.Records += p.Span(furthest.Start, furthest.High)
 		to.Bytes += furthest.Bytes
 		to.Nodes = append(to.Nodes, p.Nodes...)
 	}

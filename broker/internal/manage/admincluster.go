@@ -46,9 +46,11 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 				r.Learners = append(r.Learners, mg.NodeOf(m.Server))
 			}
 		}
+		r.Doubt, r.Unheard = p.Raft.Group().Doubt()
 		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)
 	}
+	_, s.CatalogUnheard = mg.Catalog.Group().Doubt()
 	s.Freeing = mg.placer.Freeing() // after the list of replicas
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
@@ -101,10 +103,11 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 			if r.Leader == m.Server() {
 				one.Leads++
 			}
-			if p := placed[r.Group]; p != nil && (!slices.Contains(p.Nodes, id) || slices.Contains(p.Joining, id)) {
+			p := placed[r.Group]
+			if p == nil || !slices.Contains(p.Nodes, id) || slices.Contains(p.Joining, id) {
 				continue // the replica comes or goes
 			}
-			one.Lag += ends[r.Group] - min(r.End, ends[r.Group])
+			one.Lag += p.Span(r.End, ends[r.Group])
 		}
 		info.Nodes = append(info.Nodes, one)
 	}
@@ -135,7 +138,7 @@ func (mg *Manager) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.R
 		for _, id := range p.Nodes {
 			one := admin.Replica{Node: id}
 			if r, ok := on[id]; ok {
-				one.Role, one.Reachable, one.End, one.Lag = admin.RoleVoter, true, r.End, high-min(r.End, high)
+				one.Role, one.Reachable, one.End, one.Lag = admin.RoleVoter, true, r.End, p.Span(r.End, high)
 				switch {
 				case mg.NodeOf(leader) == id:
 					one.Role = admin.RoleLeader

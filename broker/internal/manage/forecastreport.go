@@ -43,7 +43,7 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 		}
 		r := outlook.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
 		if b := p.Raft.Log().Bounds(); !r.Joining {
-			s.arrived, s.bytes, s.records = s.arrived+1, s.bytes+r.Bytes(), s.records+float64(b.End-b.Start)
+			s.arrived, s.bytes, s.records = s.arrived+1, s.bytes+r.Bytes(), s.records+float64(p.Span(uint64(b.Start), uint64(b.End)))
 		}
 		s.replicas, leads[p.Group] = append(s.replicas, r), p.Raft.IsLeader()
 	}
@@ -67,7 +67,7 @@ func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
 	l := outlook.Limits{Segment: float64(segment)}
 	if !st.Sealed {
 		l.MaxAge, l.MaxBytes = st.Retention.MaxAge, float64(st.Retention.MaxBytes)
-		if records := float64(b.End - b.Start); records > 0 {
+		if records := float64(p.Span(uint64(b.Start), uint64(b.End))); records > 0 {
 			l.MaxBytes = outlook.Lower(l.MaxBytes, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
 		}
 	}

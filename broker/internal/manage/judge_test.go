@@ -96,7 +96,7 @@ func TestReadyBesideStoppedStream(t *testing.T) {
 	AwaitHTTP(t, again, "/readyz?replicas&verbose", http.StatusOK, "take no publishes")
 }
 
-// A stream with two replicas elects no leader after one is lost. The finding says so, and the new node becomes ready.
+// A partition with two replicas elects no leader after one is lost during a move. The finding says so, and the new node becomes ready.
 func TestReadyBesideLostStream(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
@@ -104,9 +104,14 @@ func TestReadyBesideLostStream(t *testing.T) {
 	Eventually(t, "all partitions have leaders", func() bool { return len(Problems(t, nodes[0])) == 0 })
 	address := nodes[2].Addr().String()
 	StopNode(t, nodes[2])
+	for _, p := range nodes[0].Catalog.State().Stream("pairs").Partitions {
+		Eventually(t, "the move begins", func() bool {
+			return nodes[0].Catalog.MoveReplicas(t.Context(), []cluster.Move{{Group: p.Group, Target: []uint64{1, 2}}}) == nil
+		})
+	}
 	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) { c.Address, c.Replace = address, 3 })
 	Eventually(t, "the finding names the lost copy", func() bool {
-		return strings.Contains(strings.Join(Problems(t, nodes[0]), " "), "but node 3 has lost its copy. A partition that has lost half")
+		return strings.Contains(strings.Join(Problems(t, nodes[0]), " "), "but node 3 has lost its copy. If the missing replicas are lost for good")
 	})
 	AwaitHTTP(t, again, "/readyz?replicas", http.StatusOK, "ok")
 }

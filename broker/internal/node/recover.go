@@ -44,6 +44,7 @@ type RecoveredPartition struct {
 	Copying bool // the replica was new, and may not have caught up
 
 	End     uint64    // offset after the last record
+	Next    uint64    // offset that the next record gets; above End if records may be missing
 	Last    time.Time // when the last record was stored; zero if that is not known
 	Damaged int       // ranges that are known to be unreadable
 
@@ -121,6 +122,9 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 				if err := p.inspect(d.Fs); err != nil {
 					return nil, nil, fmt.Errorf("stream %q, partition %d: %w", st.Name, i, err)
 				}
+			}
+			if p.Next = p.End; !p.Only && !st.Restoring && me.Formats >= cluster.FormatKnownLosses {
+				p.Next = at.ResumeOffset(p.End)
 			}
 			plan.Partitions = append(plan.Partitions, p)
 		}

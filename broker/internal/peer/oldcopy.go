@@ -145,7 +145,7 @@ func (ps *Peers) memoryOf(theirs *Claim) memory {
 	}
 	for _, g := range ps.Groups.Groups() {
 		if synced, known := g.Witnessed(theirs.server()); known {
-			m.Synced[g.ID()] = synced
+			m.Synced[g.WireID()] = synced
 		}
 	}
 	return m
@@ -159,8 +159,9 @@ func (ps *Peers) forgotten(m *memory) string {
 		}
 	}
 	for id, synced := range m.Synced {
-		if g := ps.Groups.Group(id); g != nil && g.Forgot(synced) {
-			return fmt.Sprintf("this node store entry %d of group %d, which is missing now", synced.Index, id)
+		group, _ := raft.SplitGroup(id) // the log of another generation proves nothing
+		if g := ps.Groups.Group(group); g != nil && g.WireID() == id && g.Forgot(synced) {
+			return fmt.Sprintf("this node store entry %d of group %d, which is missing now", synced.Index, group)
 		}
 	}
 	return ""

@@ -75,6 +75,8 @@ type run struct {
 type Groups interface {
 	// Group returns the group with this number; nil if the node does not have it at present.
 	Group(id uint64) *raft.Group
+	// Addressed returns the group that serves a request of another node; nil if there is none at present.
+	Addressed(id uint64) *raft.Group
 	// Groups returns all.
 	Groups() []*raft.Group
 }
@@ -108,7 +110,7 @@ func (ps *Peers) Start() {
 	}
 	ps.run = cluster.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
-	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Group, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
+	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
 }
 
 // Member describes this start of this node.

@@ -43,6 +43,7 @@ const (
 	AskClients   Question = 45 // roster.Query; roster.Answer
 	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
 	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made
+	AskCandidate Question = 65 // a group; replica.Candidate
 )
 
 // The questions for backups.

@@ -8,34 +8,45 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 // The catalog knows where replicas are, but not which nodes run. So what depends on that is checked where the request of an operator arrives.
 
 // mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a partition would be lost.
-// successor is the node that shall take its replicas, or 0.
-func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) error {
+// successor is the node that shall take its replicas, or 0. If the node is down, partitions with two replicas need the recoveries
+// that mayRemove returns, which lose nothing.
+func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first []*admin.RecoveryPlan, err error) {
 	state := pl.Catalog.State()
-	up := pl.running(ctx, state)
+	statuses := pl.Statuses(ctx, state)
+	up := running(statuses)
 	if successor != 0 && state.Nodes[successor] != nil && !up[successor] {
-		return unsafe("node %d, which shall take the replicas, does not answer: start it first", successor)
+		return nil, unsafe("node %d, which shall take the replicas, does not answer: start it first", successor)
 	}
 	var stay immovable
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
-			if slices.Contains(st.Partitions[i].Nodes, node) {
-				stay.check(state, st, i, up)
+			at := &st.Partitions[i]
+			if !slices.Contains(at.Nodes, node) || at.Recovery != nil && up[at.Recovery.Node] {
+				continue
 			}
+			if len(at.Nodes) == 2 && !up[node] {
+				if plan, err := pl.planRecovery(ctx, state, at, statuses); err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0 {
+					first = append(first, plan)
+					continue
+				}
+			}
+			stay.check(state, st, i, up)
 		}
 	}
-	return stay.err()
+	return first, stay.err()
 }
 
 // MayShrink returns an error if the number of replicas of a stream cannot be changed at present.
 func (pl *Placer) MayShrink(ctx context.Context, st *cluster.Stream) error {
 	state := pl.Catalog.State()
-	up := pl.running(ctx, state)
+	up := running(pl.Statuses(ctx, state))
 	var stay immovable
 	for i := range st.Partitions {
 		stay.check(state, st, i, up)
@@ -44,9 +55,9 @@ func (pl *Placer) MayShrink(ctx context.Context, st *cluster.Stream) error {
 }
 
 // running returns the nodes that answer.
-func (pl *Placer) running(ctx context.Context, state *cluster.State) map[uint64]bool {
+func running(statuses map[uint64]NodeStatus) map[uint64]bool {
 	up := make(map[uint64]bool)
-	for id := range pl.Statuses(ctx, state) {
+	for id := range statuses {
 		up[id] = true
 	}
 	return up
@@ -87,7 +98,8 @@ func (s *immovable) err() error {
 		return unsafe("records would be lost, because the only replica is on a node that does not answer (%s). Start that node first, or delete the streams. Streams: %s",
 			nodeList(distinct(s.lostOn)), someOf(distinct(s.lost)))
 	case len(s.waiting) > 0:
-		return unsafe("partitions cannot change their replicas while most of them are on nodes that do not answer (%s). Start one of these nodes first. Streams: %s",
+		return unsafe("partitions cannot change their replicas while most of them are on nodes that do not answer (%s). Start one of these nodes first. Streams: %s. "+
+			"If the nodes are lost for good, see `tidewire partition recover`",
 			nodeList(distinct(s.waitsOn)), someOf(distinct(s.waiting)))
 	}
 	return nil

@@ -32,12 +32,19 @@ func onlyCheck(check bool) []cluster.Option {
 
 // Remove implements admin.Mover.
 func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error) {
-	if err := pl.mayRemove(ctx, node, successor); err != nil {
+	recoveries, err := pl.mayRemove(ctx, node, successor)
+	if err != nil {
 		return nil, err
 	}
-	if check {
-		_, err = pl.Catalog.RemoveNode(ctx, node, successor, cluster.Foresee(&ahead))
-		return ahead, err
+	if check || len(recoveries) > 0 {
+		if _, err = pl.Catalog.RemoveNode(ctx, node, successor, cluster.Foresee(&ahead)); check || err != nil {
+			return ahead, err
+		}
+	}
+	for _, plan := range recoveries { // before the removal begins to move replicas
+		if err := pl.Catalog.BeginRecovery(ctx, plan.Partition, plan.Recovery); err != nil {
+			return nil, err
+		}
 	}
 	_, err = pl.Catalog.RemoveNode(ctx, node, successor)
 	return pl.Catalog.State().Ahead(), err

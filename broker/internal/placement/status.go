@@ -41,6 +41,8 @@ type NodeStatus struct {
 
 	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes; older versions do not send it
 
+	CatalogUnheard []raft.ServerID `json:"catalog_unheard,omitempty"` // see raft.Group.Doubt
+
 	Decision *admin.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it

@@ -197,19 +197,20 @@ type DamagedRecords struct {
 const mostDamaged = 5
 
 // Damaged returns the damaged records of living streams, at most mostDamaged ranges, and the number of the others.
+// It leaves out losses that an operator has dismissed.
 func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 	rs.EachPartition(func(stream string, number int, p *Partition) {
 		if p == nil {
 			return
 		}
 		for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
+			state := p.repairState(r)
+			if state == RepairLost && p.dismissed(uint64(r.start), uint64(r.end)) {
+				continue
+			}
 			if len(found) == mostDamaged {
 				more++
 				continue
-			}
-			state := RepairLost
-			if p.Replicated() {
-				state = p.Damage.stateOf(r)
 			}
 			found = append(found, DamagedRecords{stream, number, uint64(r.start), uint64(r.end), state})
 		}

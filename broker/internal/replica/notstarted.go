@@ -12,12 +12,12 @@ import (
 
 var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
 
-// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open.
+// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open, and may be.
 func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []int) {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		switch at := &st.Partitions[i]; {
-		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at):
+		case all[Key{st.ID, uint32(i)}] != nil || !rs.Holds(at) || rs.awaitsRecovery(at):
 		case rs.disk.Data.Exists(disk.PartitionDir(at.Group)):
 			withLog = append(withLog, i)
 		default:

@@ -144,7 +144,7 @@ const (
 // may still have to elect a leader.
 func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, number uint32, meta *cluster.Partition) (*Partition, error) {
 	group := meta.Group
-	p := &Partition{replicas: rs, Number: number, Group: group}
+	p := &Partition{replicas: rs, Number: number, Group: group, opened: *meta}
 	p.meta.Store(st)
 	p.Traffic.samples = []trafficSample{{at: time.Now()}}
 	p.Attached = rs.Hooks.Attach(p)
@@ -187,7 +187,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		if isNew && !rs.CaughtUp.Load() {
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
-		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux, rs.disk.Space.Full.Load, rs.MoveRate
+		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux.Generation(meta.Generation), rs.disk.Space.Full.Load, rs.MoveRate
 		cfg.Room = rs.disk.Space.Borrow
 		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
 		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost

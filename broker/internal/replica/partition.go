@@ -20,6 +20,7 @@ type Partition struct {
 	Group    uint64
 	Raft     *raft.Partition
 	meta     atomic.Pointer[cluster.Stream]
+	opened   cluster.Partition              // as the catalog had it when the replica was opened; a recovery opens it again
 	Upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
 	Wakers   []Waker                        // what Listener.Wakers has returned
 	Gone     atomic.Bool

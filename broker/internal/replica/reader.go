@@ -65,7 +65,8 @@ func (r *Reader) Close() { r.log.Close() }
 // NextHot does what Next does, if that needs no disk and no look into a batch. Otherwise it returns false. An event loop may call it.
 func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	from := r.next
-	if !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
+	limit, lost := r.part.beforeLoss(from, limit)
+	if lost != nil || !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
 		return c, false
 	}
 	r.log.Seek(storage.Offset(from))
@@ -83,6 +84,12 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 // Errors: *ReadError; others if the partition is closed or the disk fails.
 func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 	from, v := r.next, view{}
+	if !r.survey {
+		var lost error
+		if limit, lost = r.part.beforeLoss(from, limit); lost != nil {
+			return Chunk{}, lost
+		}
+	}
 	if !r.hidden {
 		v = r.part.viewFrom(from) // before the read, because an erasure may end during it
 	}
@@ -167,6 +174,9 @@ func FirstRecord(batch []byte) *wire.Record {
 func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
 	if offset >= p.High() {
 		return nil
+	}
+	if _, lost := p.beforeLoss(offset, offset+1); lost != nil {
+		return lost
 	}
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
 		v := p.viewFrom(offset)

@@ -19,7 +19,7 @@ type Reason uint8
 
 const (
 	Damaged Reason = iota + 1 // on this node; another replica has a good copy, or does not answer
-	Lost                      // all replicas are damaged
+	Lost                      // all replicas are damaged, or a recovery has skipped the offsets
 	InStore                   // they are in the object store, which fails or has a damaged object
 	Deleted                   // by retention or a purge
 )

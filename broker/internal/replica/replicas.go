@@ -47,6 +47,7 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	peer.Handle(rs.peers, peer.AskDeletions, rs.answerDeletions)
 	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)
 	peer.Handle(rs.peers, peer.AskChunks, rs.answerChunks)
+	peer.Handle(rs.peers, peer.AskCandidate, rs.answerCandidate)
 
 	return rs
 }

@@ -205,7 +205,7 @@ func (rs *Replicas) FindLed(stream uint64, number uint32) (*Partition, error) {
 	return p, p.CheckLeads()
 }
 
-// Group returns the Raft group that another node's request is for; nil if this node does not have it at present.
+// Group returns a Raft group; nil if this node does not have it at present.
 func (rs *Replicas) Group(id uint64) *raft.Group {
 	if id == cluster.CatalogGroup {
 		if rs.Catalog == nil {

@@ -20,6 +20,7 @@ var workloads = map[string]func(*trial){
 	"erase":     (*trial).eraseWork,
 	"streams":   (*trial).streamsWork,
 	"ttl":       (*trial).ttlWork,
+	"recover":   (*trial).recoverWork,
 	"grow":      (*trial).growWork,
 	"group":     (*trial).groupWork,
 	"queue":     (*trial).queueWork,

@@ -168,8 +168,8 @@ func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most
 	}
 	out.Complete = reader.Position() >= below
 	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
-		out.Records, out.Complete = below-start, true
-		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(below-start) / float64(high-start))
+		out.Records, out.Complete = p.Span(start, below), true
+		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start, high), 1)))
 	}
 	return nil
 }

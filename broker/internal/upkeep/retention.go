@@ -69,6 +69,7 @@ func sizeLimits(r wire.Retention) raft.Retention {
 }
 
 func (kp *Keeper) retainLocal(p *replica.Partition, keep raft.Retention) {
+	keep.Records = p.OffsetsOfNewest(keep.Records)
 	_, err := p.Raft.RetainWith(keep, consume.Of(p).CountLost)
 	kp.retentionFailed(p, err)
 }
@@ -103,7 +104,7 @@ func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
 	to, kept := storage.Offset(0), len(state.Chunks)
 	for _, c := range state.Chunks {
 		left -= c.Bytes
-		records := uint64(p.Raft.HighWatermark() - c.End)
+		records := p.Span(uint64(c.End), p.High())
 		old := !keep.Since.IsZero() && p.Raft.StoredAt(c.End-1, c.Time, now.UnixMilli()) < keep.Since.UnixMilli()
 		if !(keep.Bytes > 0 && left >= keep.Bytes || keep.Records > 0 && records >= keep.Records || old) {
 			break

@@ -487,7 +487,7 @@ type Partition struct {
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Offset of the first record that the partition still has.
 	StartOffset uint64 `protobuf:"varint,4,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
-	// The first offset that is not committed yet. The number of records is high_watermark - start_offset.
+	// The first offset that is not committed yet. The number of records is high_watermark - start_offset - skipped_offsets.
 	HighWatermark uint64 `protobuf:"varint,5,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
 	// Size on disk in bytes.
 	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -495,8 +495,10 @@ type Partition struct {
 	Replicas []*Replica `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// Size of the records that are in the object store, in bytes.
 	ArchivedBytes uint64 `protobuf:"varint,8,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// How many offsets from start_offset on recoveries have skipped.
+	SkippedOffsets uint64 `protobuf:"varint,9,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Partition) Reset() {
@@ -581,6 +583,13 @@ func (x *Partition) GetReplicas() []*Replica {
 func (x *Partition) GetArchivedBytes() uint64 {
 	if x != nil {
 		return x.ArchivedBytes
+	}
+	return 0
+}
+
+func (x *Partition) GetSkippedOffsets() uint64 {
+	if x != nil {
+		return x.SkippedOffsets
 	}
 	return 0
 }
@@ -2246,7 +2255,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x1f\n" +
 	"\vmax_records\x18\x03 \x01(\x04R\n" +
-	"maxRecords\"\x90\x02\n" +
+	"maxRecords\"\xb9\x02\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x14\n" +
@@ -2255,7 +2264,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x0ehigh_watermark\x18\x05 \x01(\x04R\rhighWatermark\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x126\n" +
 	"\breplicas\x18\a \x03(\v2\x1a.tidewire.admin.v1.ReplicaR\breplicas\x12%\n" +
-	"\x0earchived_bytes\x18\b \x01(\x04R\rarchivedBytes\"\x80\x01\n" +
+	"\x0earchived_bytes\x18\b \x01(\x04R\rarchivedBytes\x12'\n" +
+	"\x0fskipped_offsets\x18\t \x01(\x04R\x0eskippedOffsets\"\x80\x01\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1c\n" +

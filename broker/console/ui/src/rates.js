@@ -35,7 +35,7 @@ export function totals(stream) {
   const parts = stream.partitionStates
   const leaderless = parts.filter((p) => p.leader === '0').length
   return {
-    records: sum(parts, (p) => p.highWatermark - p.startOffset),
+    records: sum(parts, (p) => p.highWatermark - p.startOffset - p.skippedOffsets),
     bytes: sum(parts, (p) => p.bytes),
     archived: sum(parts, (p) => p.archivedBytes),
     end: leaderless ? null : sum(parts, (p) => p.highWatermark),

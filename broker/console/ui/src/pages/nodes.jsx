@@ -50,7 +50,7 @@ const partitionColumns = [
   { title: 'Partition', sort: (p) => p.stream, cell: partitionLink },
   { title: 'Leader', sort: (p) => Number(p.leader), cell: (p) => (p.leader === '0' ? <Badge level="problem">none</Badge> : `node ${p.leader}`) },
   numbers('Replicas', (p) => p.copies, count),
-  numbers('Records', (p) => p.highWatermark - p.startOffset, count),
+  numbers('Records', (p) => p.highWatermark - p.startOffset - p.skippedOffsets, count),
   numbers('Size', (p) => p.bytes, size),
 ]
 

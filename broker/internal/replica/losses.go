@@ -1,0 +1,98 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Span returns the number of offsets in [start, end) that no recovery has skipped.
+func (p *Partition) Span(start, end uint64) uint64 { return p.opened.Span(start, end) }
+
+// OffsetsOfNewest returns how many offsets the newest count records take, with those that recoveries have skipped.
+func (p *Partition) OffsetsOfNewest(count uint64) uint64 {
+	end := p.High()
+	for i := len(p.opened.Losses) - 1; i >= 0; i-- {
+		if l := p.opened.Losses[i]; l.Skipped() && end-min(l.End, end) < count {
+			count = max(count, count+l.End-l.Start) // no overflow
+		}
+	}
+	return count
+}
+
+// beforeLoss limits a read of [from, limit) to the offsets before the next ones that a recovery has skipped. If from is
+// among those, it returns a *ReadError. After an operator has dismissed the loss, they are an ordinary gap.
+func (p *Partition) beforeLoss(from, limit uint64) (uint64, error) {
+	for _, l := range p.opened.Losses {
+		switch {
+		case !l.Skipped() || l.End <= from || limit <= max(from, l.Start) || p.dismissed(l.Start, l.End):
+		case from < l.Start:
+			return l.Start, nil
+		case from >= p.Start():
+			message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
+				p, l.Start, l.End)
+			return from, &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Message: message}}
+		}
+	}
+	return limit, nil
+}
+
+// lossOf returns the loss in the catalog that includes [start, end), or nil.
+func (p *Partition) lossOf(start, end uint64) *cluster.Loss {
+	if at := p.PlaceIn(p.replicas.Catalog.State()); at != nil {
+		return at.LossOf(start, end)
+	}
+	return nil
+}
+
+func (p *Partition) dismissed(start, end uint64) bool {
+	l := p.lossOf(start, end)
+	return l != nil && l.Dismissed
+}
+
+// repairState returns what becomes of a corrupt range.
+func (p *Partition) repairState(r DamagedRange) RepairState {
+	if !p.Replicated() {
+		return RepairLost
+	}
+	return p.Damage.stateOf(r)
+}
+
+// noteLossesEvery is how often the node looks for lost records that the catalog does not know.
+const noteLossesEvery = 2 * time.Second
+
+// NoteLosses stores corrupt ranges without a good copy in the catalog, until the node stops.
+func (rs *Replicas) NoteLosses() {
+	for range rs.Every(noteLossesEvery) {
+		for _, p := range rs.Partitions.All() {
+			if err := p.noteLosses(); err != nil {
+				rs.Log.Debug("the catalog learns of lost records later", zap.Stringer("partition", p), zap.Error(err))
+			}
+		}
+	}
+}
+
+func (p *Partition) noteLosses() error {
+	rs := p.replicas
+	for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
+		start, end := uint64(r.start), uint64(r.end)
+		if p.Gone.Load() || p.Joining.Load() || p.repairState(r) != RepairLost || p.lossOf(start, end) != nil {
+			continue
+		}
+		if err := rs.Catalog.State().AllRead(cluster.FormatKnownLosses); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(rs.Ctx, base.RequestTimeout)
+		err := rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
+		if cancel(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// This file has a node's part in the recovery of a partition. cluster/recoverpartition.go describes the steps.
+
+// Addressed returns the group that serves a Raft request of another node, or nil.
+//
+// A partition answers only after the node has learned the current catalog. It may have been recovered while the node was
+// down, and the former replicas must not form a majority then.
+func (rs *Replicas) Addressed(id uint64) *raft.Group {
+	if id == cluster.CatalogGroup {
+		return rs.Group(id)
+	}
+	group, generation := raft.SplitGroup(id)
+	p := rs.Partitions.Group(group)
+	if p == nil || p.opened.Generation != generation || !rs.CaughtUp.Load() {
+		return nil
+	}
+	if at := p.PlaceIn(rs.Catalog.State()); at != nil && (at.Recovery != nil || at.Generation != generation) {
+		return nil
+	}
+	return p.Raft.Group()
+}
+
+// survives reports whether this node is the survivor in a recovery that has not ended.
+func (rs *Replicas) survives(at *cluster.Partition) bool {
+	return at.Recovery != nil && at.Recovery.Server == rs.Self
+}
+
+// lostWithDisk reports whether the only replica of a partition was on the disk that this node has replaced.
+func (rs *Replicas) lostWithDisk(at *cluster.Partition) bool {
+	isNew := !at.Moved && slices.Contains(at.Servers, rs.Self)
+	if !rs.Clustered || rs.Identity.Incarnation == 1 || len(at.Nodes) > 1 || !rs.Holds(at) || isNew ||
+		rs.disk.Data.Exists(disk.PartitionDir(at.Group)) {
+		return false
+	}
+	votes, err := rs.disk.Stable.Group(at.Group)
+	return err == nil && !votes.Voted() && rs.Catalog.State().AllRead(cluster.FormatKnownLosses) == nil
+}
+
+// awaitsRecovery reports whether a replica that is closed must stay so until Recover has run.
+func (rs *Replicas) awaitsRecovery(at *cluster.Partition) bool {
+	return rs.survives(at) || rs.lostWithDisk(at)
+}
+
+// outlivesPartner reports whether the other one of two replicas was replaced, and this one can continue without a loss.
+func (p *Partition) outlivesPartner(at *cluster.Partition) bool {
+	if len(at.Nodes) != 2 || p.Serves() {
+		return false
+	}
+	rs, c := p.replicas, p.candidate()
+	replaced := func(server raft.ServerID) bool { return rs.NodeOf(server) == 0 }
+	return c.Complete(at) && c.Damaged == 0 && slices.ContainsFunc(c.Voters, replaced) &&
+		rs.Catalog.State().AllRead(cluster.FormatKnownLosses) == nil
+}
+
+// ToRecover returns the partitions of a stream for which Recover has something to do.
+func (rs *Replicas) ToRecover(st *cluster.Stream) (numbers []int) {
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		at, p := &st.Partitions[i], all[Key{st.ID, uint32(i)}]
+		switch {
+		case !rs.Holds(at):
+		case p == nil && rs.awaitsRecovery(at),
+			p != nil && (rs.survives(at) || p.opened.Generation != at.Generation || p.outlivesPartner(at)):
+			numbers = append(numbers, i)
+		}
+	}
+	return numbers
+}
+
+// Recover does this node's part in the recoveries of a stream's partitions, and opens them again. It logs errors.
+func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
+	unlock, err := rs.Partitions.Work(ctx, stream)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	defer rs.Partitions.Starting(stream)()
+	st := rs.confirmed(ctx, stream)
+	if st == nil {
+		return
+	}
+	numbers := rs.ToRecover(st)
+	for _, i := range numbers {
+		log := rs.Log.With(zap.String("stream", st.Name), zap.Int("partition", i))
+		if err := rs.recoverPartition(ctx, st, i, log); err != nil {
+			log.Warn("a partition could not be recovered; the node will try again", zap.Error(err))
+		}
+	}
+	if st = rs.confirmed(ctx, stream); st != nil && len(numbers) > 0 {
+		if err := rs.startPartitions(ctx, streamParallel, st); err != nil {
+			rs.logFailedStart(st, err)
+		}
+	}
+}
+
+// confirmed returns a stream as it is now; nil if it is deleted, or if the catalog has no leader.
+func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *cluster.Stream {
+	ctx, cancel := context.WithTimeout(ctx, base.RequestTimeout)
+	defer cancel()
+	if rs.Ctx.Err() != nil || rs.Catalog.Confirm(ctx) != nil {
+		return nil
+	}
+	if st := rs.Catalog.State().Streams[stream]; st != nil && st.Deleted == 0 {
+		return st
+	}
+	return nil
+}
+
+// recoverPartition takes the remaining steps for a partition that ToRecover has named, and leaves it closed.
+func (rs *Replicas) recoverPartition(ctx context.Context, st *cluster.Stream, number int, log *zap.Logger) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, base.RequestTimeout)
+	defer cancel()
+	at, r := &st.Partitions[number], cluster.Recovery{Node: rs.Identity.Node, Server: rs.Self}
+	switch p := rs.Partitions.Group(at.Group); {
+	case rs.survives(at):
+	case p == nil:
+		r.Cause = cluster.LostWithDisk
+		err = rs.Catalog.BeginRecovery(ctx, at, r)
+	case p.opened.Generation == at.Generation:
+		err = rs.Catalog.BeginRecovery(ctx, at, r)
+	}
+	if err != nil {
+		return err
+	}
+	rs.CloseMoved(st, []int{number})
+	if at = rs.surviving(at.Group); at == nil { // it was only opened with an older catalog
+		return nil
+	}
+	return rs.recoverLog(ctx, at, log)
+}
+
+// surviving returns the partition of a group if this node is its survivor, or nil.
+func (rs *Replicas) surviving(group uint64) *cluster.Partition {
+	if st, number := rs.Catalog.State().PartitionOf(group); st != nil && rs.survives(&st.Partitions[number]) {
+		return &st.Partitions[number]
+	}
+	return nil
+}
+
+// recoverLog makes this node the only voter of a closed partition, and ends the recovery.
+func (rs *Replicas) recoverLog(ctx context.Context, at *cluster.Partition, log *zap.Logger) (err error) {
+	dir := disk.PartitionDir(at.Group)
+	votes, err := rs.disk.Stable.Group(at.Group)
+	if err != nil {
+		return err
+	}
+	if votes.Voted() && !rs.disk.Data.Exists(dir) {
+		return rs.disk.Data.Missing(dir, "a partition that is being recovered")
+	}
+	data, err := rs.disk.OpenLog(dir, at.Group, log, nil, new(atomic.Int64))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, data.Close()) }()
+	if err := rs.Catalog.MeasureRecovery(ctx, at, uint64(data.Bounds().End)); err != nil {
+		return err
+	}
+	if at = rs.surviving(at.Group); at == nil {
+		return cluster.ErrChanged
+	}
+	if err := raft.RecoverPartition(data, votes, rs.Self, storage.Offset(at.Recovery.Resume)); err != nil {
+		if errors.Is(err, storage.ErrFailed) {
+			rs.Fatal(err)
+		}
+		return err
+	}
+	if err := rs.Catalog.EndRecovery(ctx, at); err != nil {
+		return err
+	}
+	if r := at.Recovery; r.Cause != "" {
+		log.Error("a partition continues from this replica, and later records are lost",
+			zap.String("cause", string(r.Cause)), zap.Uint64("from_offset", r.End), zap.Uint64("next_offset", r.Resume))
+	} else {
+		log.Warn("a partition continues from this replica alone, without a loss")
+	}
+	return nil
+}

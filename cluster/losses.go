@@ -1,0 +1,143 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+)
+
+// FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
+const FormatKnownLosses = 16
+
+// LossCause says how records were lost.
+type LossCause string
+
+// The causes of a Loss.
+const (
+	LostToCorruption      LossCause = "corruption" // no replica has a good copy
+	LostInRecovery        LossCause = "partition-recovery"
+	LostInClusterRecovery LossCause = "cluster-recovery"
+	LostWithDisk          LossCause = "replaced-disk" // it had the only replica
+)
+
+// Loss is the offsets [Start, End) of a partition, whose records are lost. They are never used again.
+type Loss struct {
+	Start     uint64    `json:"start"`
+	End       uint64    `json:"end"`
+	Cause     LossCause `json:"cause"`
+	At        int64     `json:"at,omitempty"`        // when the catalog learned of it, Unix ms
+	Partly    bool      `json:"partly,omitempty"`    // several losses were merged, and there are good records between them
+	Dismissed bool      `json:"dismissed,omitempty"` // by an operator
+}
+
+// Skipped reports whether a recovery has skipped the offsets. Nobody knows how many of them had records.
+func (l Loss) Skipped() bool { return l.Cause != LostToCorruption }
+
+// LossOf returns the loss that includes all offsets of [start, end), or nil.
+func (p *Partition) LossOf(start, end uint64) *Loss {
+	if i := slices.IndexFunc(p.Losses, func(l Loss) bool { return l.Start <= start && end <= l.End }); i >= 0 {
+		return &p.Losses[i]
+	}
+	return nil
+}
+
+// Span returns the number of offsets in [start, end) that no recovery has skipped.
+func (p *Partition) Span(start, end uint64) uint64 {
+	count := end - min(start, end)
+	for _, l := range p.Losses {
+		if from, to := max(start, l.Start), min(end, l.End); l.Skipped() && from < to {
+			count -= to - from
+		}
+	}
+	return count
+}
+
+// NoteCorruption records that no replica has a good copy of the offsets [start, end).
+//
+// Errors: ErrUnknownStream; *NodeError with ErrUnsupported if a node is too old; errors of package raft.
+func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) error {
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end}}})
+	return err
+}
+
+// DismissLosses marks the losses with exactly these offsets as dismissed.
+//
+// Errors: ErrChanged if the partition has no such loss; those of NoteCorruption.
+func (c *Catalog) DismissLosses(ctx context.Context, group uint64, losses []Loss) error {
+	_, err := c.propose(ctx, command{Op: opDismissLoss, Group: group, Losses: losses})
+	return err
+}
+
+// editPartition is editPartitions for one partition. If edit fails, nothing changes.
+func (s *State) editPartition(group uint64, edit func(*Stream, *Partition) error) (*State, error) {
+	err := unknownGroup(group)
+	next := s.editPartitions(func(st *Stream, p *Partition) bool {
+		if p.Group != group {
+			return false
+		}
+		err = edit(st, p)
+		return err == nil
+	})
+	return next, err
+}
+
+// maxLosses is how many corrupt ranges of a partition the catalog tells apart.
+const maxLosses = 32
+
+func noteLoss(s *State, cmd *command) (*State, error) {
+	return s.editPartition(cmd.Group, func(_ *Stream, p *Partition) error {
+		for _, l := range cmd.Losses {
+			if l.Start < l.End && p.LossOf(l.Start, l.End) == nil {
+				p.addCorruption(Loss{Start: l.Start, End: l.End, Cause: LostToCorruption, At: cmd.Now})
+			}
+		}
+		return nil
+	})
+}
+
+// addCorruption adds a loss, and merges it with the corrupt ranges that it touches. At the limit, it takes in the
+// nearest one.
+func (p *Partition) addCorruption(l Loss) {
+	distance := func(o Loss) uint64 { return max(l.Start, o.Start) - min(l.End, o.End, max(l.Start, o.Start)) }
+	corrupt := slices.DeleteFunc(slices.Clone(p.Losses), Loss.Skipped)
+	slices.SortStableFunc(corrupt, func(a, b Loss) int { return cmp.Compare(distance(a), distance(b)) })
+	for ; len(corrupt) >= maxLosses || len(corrupt) > 0 && distance(corrupt[0]) == 0; corrupt = corrupt[1:] {
+		o := corrupt[0]
+		l.Partly = l.Partly || o.Partly || distance(o) > 0
+		l.Start, l.End = min(l.Start, o.Start), max(l.End, o.End)
+	}
+	skipped := slices.DeleteFunc(slices.Clone(p.Losses), func(o Loss) bool { return !o.Skipped() })
+	p.Losses = sortedLosses(slices.Concat(skipped, corrupt, []Loss{l}))
+}
+
+// addSkipped adds the offsets that a recovery has skipped. They replace the losses after the end of the survivor.
+func (p *Partition) addSkipped(l Loss) {
+	var before []Loss
+	for _, o := range p.Losses {
+		if o.End = min(o.End, l.Start); o.Start < o.End {
+			before = append(before, o)
+		}
+	}
+	p.Losses = append(before, l)
+}
+
+func sortedLosses(all []Loss) []Loss {
+	slices.SortStableFunc(all, func(a, b Loss) int { return cmp.Compare(a.Start, b.Start) })
+	return all
+}
+
+func dismissLoss(s *State, cmd *command) (*State, error) {
+	return s.editPartition(cmd.Group, func(st *Stream, p *Partition) error {
+		p.Losses = slices.Clone(p.Losses)
+		for _, l := range cmd.Losses {
+			i := slices.IndexFunc(p.Losses, func(o Loss) bool { return o.Start == l.Start && o.End == l.End })
+			if i < 0 {
+				detail := fmt.Sprintf("the partition has no loss of the offsets [%d, %d): list its losses again", l.Start, l.End)
+				return &StreamError{st.Name, 0, detail, ErrChanged}
+			}
+			p.Losses[i].Dismissed = true
+		}
+		return nil
+	})
+}
