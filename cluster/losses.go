@@ -18,7 +18,8 @@ const (
 	LostToCorruption      LossCause = "corruption" // no replica has a good copy
 	LostInRecovery        LossCause = "partition-recovery"
 	LostInClusterRecovery LossCause = "cluster-recovery"
-	LostWithDisk          LossCause = "replaced-disk" // it had the only replica
+	LostWithDisk          LossCause = "replaced-disk"   // it had the only replica
+	LostAtSource          LossCause = "source-recovery" // of a backup or a mirror
 )
 
 // Loss is the offsets [Start, End) of a partition, whose records are lost. They are never used again.
@@ -61,6 +62,17 @@ func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) 
 	return err
 }
 
+// NoteCopiedGap is called before a restore or a mirror leaves the offsets [start, end) free. If they look like the gap of
+// a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
+func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) error {
+	const longest = 1 << 48 // a partition refuses more at once
+	if length := end - min(start, end); length < recoveryStep/2 || length > longest || c.State().AllRead(FormatKnownLosses) != nil {
+		return nil
+	}
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource}}})
+	return err
+}
+
 // DismissLosses marks the losses with exactly these offsets as dismissed.
 //
 // Errors: ErrChanged if the partition has no such loss; those of NoteCorruption.
@@ -88,7 +100,13 @@ const maxLosses = 32
 func noteLoss(s *State, cmd *command) (*State, error) {
 	return s.editPartition(cmd.Group, func(_ *Stream, p *Partition) error {
 		for _, l := range cmd.Losses {
-			if l.Start < l.End && p.LossOf(l.Start, l.End) == nil {
+			switch {
+			case l.Start >= l.End || p.LossOf(l.Start, l.End) != nil:
+			case l.Cause == LostAtSource:
+				if len(p.Losses) < maxLosses {
+					p.addSkipped(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now, Dismissed: true})
+				}
+			default:
 				p.addCorruption(Loss{Start: l.Start, End: l.End, Cause: LostToCorruption, At: cmd.Now})
 			}
 		}

@@ -138,6 +138,9 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		}
 		runs = append(runs, run)
 	}
+	if err := en.noteGaps(ctx, p, runs, r.Start, r.End); err != nil {
+		return 0, err
+	}
 	en.disk.Space.CountWrite(int64(len(r.Runs)))
 	end, err := p.Raft.Restore(ctx, runs, storage.Offset(r.End))
 	if errors.Is(err, raft.ErrFormat) { // the batches are whole, so an offset or a time is wrong

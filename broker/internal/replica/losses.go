@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,13 +15,18 @@ import (
 )
 
 // Span returns the number of offsets in [start, end) that no recovery has skipped.
-func (p *Partition) Span(start, end uint64) uint64 { return p.opened.Span(start, end) }
+func (p *Partition) Span(start, end uint64) uint64 { return p.placed().Span(start, end) }
+
+// placed returns the partition as the catalog has it, or had it if the stream is deleted.
+func (p *Partition) placed() *cluster.Partition {
+	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
+}
 
 // OffsetsOfNewest returns how many offsets the newest count records take, with those that recoveries have skipped.
 func (p *Partition) OffsetsOfNewest(count uint64) uint64 {
 	end := p.High()
-	for i := len(p.opened.Losses) - 1; i >= 0; i-- {
-		if l := p.opened.Losses[i]; l.Skipped() && end-min(l.End, end) < count {
+	for _, l := range slices.Backward(p.placed().Losses) {
+		if l.Skipped() && end-min(l.End, end) < count {
 			count = max(count, count+l.End-l.Start) // no overflow
 		}
 	}
@@ -43,16 +50,8 @@ func (p *Partition) beforeLoss(from, limit uint64) (uint64, error) {
 	return limit, nil
 }
 
-// lossOf returns the loss in the catalog that includes [start, end), or nil.
-func (p *Partition) lossOf(start, end uint64) *cluster.Loss {
-	if at := p.PlaceIn(p.replicas.Catalog.State()); at != nil {
-		return at.LossOf(start, end)
-	}
-	return nil
-}
-
 func (p *Partition) dismissed(start, end uint64) bool {
-	l := p.lossOf(start, end)
+	l := p.placed().LossOf(start, end)
 	return l != nil && l.Dismissed
 }
 
@@ -82,7 +81,7 @@ func (p *Partition) noteLosses() error {
 	rs := p.replicas
 	for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
 		start, end := uint64(r.start), uint64(r.end)
-		if p.Gone.Load() || p.Joining.Load() || p.repairState(r) != RepairLost || p.lossOf(start, end) != nil {
+		if p.Gone.Load() || p.Joining.Load() || p.repairState(r) != RepairLost || p.placed().LossOf(start, end) != nil {
 			continue
 		}
 		if err := rs.Catalog.State().AllRead(cluster.FormatKnownLosses); err != nil {

@@ -6,13 +6,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -99,6 +105,15 @@ func TestRecoveryTellsReaders(t *testing.T) {
 	if time.Sleep(time.Minute); slices.Contains(readers["kafka"].offsets, resumed) {
 		t.Error("the Kafka reader has passed the loss")
 	}
+	h := w.newHost()
+	web := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+		return h.DialContext(ctx, address)
+	}}}
+	answer := must(web.Get("http://" + w.machines[0].address() + "/v1/records/a/0?from=20")) // it calls the gRPC handler
+	defer answer.Body.Close()
+	if body := string(must(io.ReadAll(answer.Body))); !strings.Contains(body, "DATA_LOSS") {
+		t.Errorf("HTTP returns %s", body)
+	}
 	lastBeginsAt8 := func(ctx context.Context) error {
 		for r, err := range must(c.Subscribe(ctx, "a", client.FromLastN(32))).All(ctx) {
 			if err != nil || r.Offset != 8 {
@@ -140,14 +155,17 @@ func TestRecoveryKeepsProducers(t *testing.T) {
 	w.succeeds("publish", 10*time.Second, publishOne(c, "a"))
 }
 
-// Skipped offsets are no records: they push none out of a limit, and survive compaction.
+// Skipped offsets are no records: they push none out of a limit, and survive compaction and tiering.
 func TestRecoveryKeepsOlderRecords(t *testing.T) {
 	for name, stream := range map[string]*adminv1.Stream{
 		"limit":     {Name: "a", Retention: &adminv1.Retention{MaxRecords: 300}},
+		"tiered":    {Name: "a", Tiering: &adminv1.Tiering{LocalBytes: 1}, Retention: &adminv1.Retention{MaxRecords: 300}},
 		"compacted": {Name: "a", KeepLatest: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newCluster(t, 5)
+			w, objects := newWorld(t), t.TempDir()
+			w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }
+			w.boot(5)
 			w.create(stream)
 			acked := w.loseMajority()
 			must(w.recoverPartition("a"))
@@ -163,6 +181,23 @@ func TestRecoveryKeepsOlderRecords(t *testing.T) {
 			w.checkStored("a", 1, acked)
 		})
 	}
+}
+
+// The copy of a recovered partition has its gap, and must not count that against a limit either.
+func TestRecoveryOfASource(t *testing.T) {
+	w := newCluster(t, 1)
+	w.create(&adminv1.Stream{Name: "copy", Restoring: true, Retention: &adminv1.Retention{MaxRecords: 300}})
+	catalog := w.machines[0].node().Catalog
+	w.ok(w.admin(w.machines[0], func(ctx context.Context, conn *grpc.ClientConn) error {
+		request := &adminv1.RestoreRecordsRequest{Id: catalog.State().Stream("copy").ID, EndOffset: resumed}
+		_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
+		return err
+	}), "restore")
+	p := w.machines[0].replica(catalog.State().Stream("copy").ID, 0)
+	if records, offsets := p.Span(0, p.High()), p.OffsetsOfNewest(300); records != 0 || offsets != resumed+300 {
+		t.Errorf("the copy counts %d records, and keeps %d offsets", records, offsets)
+	}
+	w.await("finding", 0, w.healthy)
 }
 
 func TestLossOutlastsRetention(t *testing.T) {
