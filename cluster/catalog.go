@@ -80,6 +80,8 @@ type Catalog struct {
 	stopOnce        sync.Once
 	stopped         chan struct{} // closed once nothing more will be applied
 
+	presumedLost sync.Map // node → time.Time; see PresumeLost
+
 	adding sync.Mutex // held while the leader checks and commits a command that adds a node
 
 	mu    sync.Mutex // held while a producer id is taken from lease; Minted reads lease without it
@@ -116,7 +118,7 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	}
 	group, err := raft.StartGroup(raft.GroupConfig{
 		ID: CatalogGroup, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Peers: cfg.Peers, Join: cfg.Join, Full: cfg.Full,
-		Machine: c.machine, Logger: cfg.Logger, Fatal: cfg.Fatal, Compact: true, Forwarded: c.forwarded,
+		Machine: c.machine, Logger: cfg.Logger, Fatal: cfg.Fatal, Compact: true, Forwarded: c.forwarded, Holders: c.holders,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)

@@ -83,7 +83,10 @@
 //	group_forward.go     a replica sends a request to the leader
 //	group_members.go     adds and removes servers, and transfers leadership
 //	group_damage.go      handles damaged entries
-//	group_repair.go      fetches damaged entries again from other replicas
+//	group_doubt.go       limits the votes of a replica that may have forgotten entries
+//	group_survey.go      asks the other replicas about their logs, without a leader
+//	group_recovery.go    closes the holes of a log before raft starts; group_hole.go, group_fetch.go and group_copy.go help
+//	group_repair.go      fetches damaged entries again while raft runs
 //	group_install.go     replaces the log of a follower that lacks entries which the leader has deleted
 //	group_records.go     lets a follower fetch records whose entries the leader has settled (partition_settle.go)
 //	group_seed.go        lets a new replica take the batches of its entries from a backup

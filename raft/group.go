@@ -41,6 +41,11 @@ type Group struct {
 	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
 	slots    chan struct{} // one for each proposal in raft's hands
 
+	members   atomic.Pointer[hraft.Configuration] // while raft is stopped
+	offline   atomic.Bool                         // see Repairing
+	repairing sync.Mutex                          // held while a repair changes the log
+	doubts    doubts
+
 	began        time.Time
 	readersUntil atomic.Int64 // nanoseconds after began; see hasReaders
 
@@ -102,7 +107,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	}
 	g.fsm = &fsm{
 		machine: cfg.Machine, header: g.logs.header, entry: g.logs.entry, rule: cfg.rule,
-		failed: g.Failed, fail: g.fail, configured: g.membersCommitted, moved: g.push,
+		failed: g.Failed, fail: g.fail, configured: g.membersCommitted, moved: g.push, skipped: g.skipped,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {
@@ -118,8 +123,10 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 			return nil, err
 		}
 	}
-	if err := g.noteTornTail(); err != nil {
-		return nil, err
+	if cfg.Log.Recovered().CutNonZero && !cfg.noPeers() { // in case storage.Config.Torn has not
+		if err := cfg.Stable.NoteTorn(); err != nil {
+			return nil, err
+		}
 	}
 	g.restartMu.Lock()
 	defer g.restartMu.Unlock()
@@ -143,7 +150,9 @@ func (g *Group) checkState() (empty bool, err error) {
 	if !hasEntries && len(snaps) == 0 && b.First <= 1 {
 		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
 		// entries (Stable.recordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
-		if vote.missing == (position{}) && (vote.voteTerm > 0 || vote.term > 1 && !g.cfg.Join) {
+		alone := !g.cfg.Join && len(g.cfg.Voters) == 1
+		noted := vote.missing != (position{}) && !(alone && vote.missing.index == unknownIndex)
+		if !noted && (vote.voteTerm > 0 || vote.term > 1 && !g.cfg.Join) {
 			return false, &LogLostError{Group: g.cfg.ID}
 		}
 		return true, nil
@@ -275,6 +284,11 @@ func (g *Group) Quorum() (quorum, voters uint8) {
 
 // OnlyVoter reports whether this server is the only one with a vote. A server that joins or was removed may see one voter too, but another one.
 func (g *Group) OnlyVoter() bool { return g.onlyVoter.Load() }
+
+// Alone reports whether the group certainly has no other replica, not even a learner.
+func (g *Group) Alone() bool {
+	return g.single.Load() || !g.Repairing() && g.OnlyVoter() && g.learners.Load() == nil && !g.lacks()
+}
 
 // Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it afterwards. While
 // there are too many proposals in progress, Propose waits until ctx ends, so do not call it on an event loop.

@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -15,6 +16,9 @@ type chain struct {
 	term   storage.Term
 	number uint64
 }
+
+// unknownNumber is the number of the chain after a lost entry.
+const unknownNumber = math.MaxUint64
 
 // next returns the Number that the next data entry of this term must follow.
 func (c chain) next(term storage.Term) uint64 {
@@ -100,23 +104,27 @@ func (partitionRule) published(payload []byte) bool {
 // rebuildChain finds the chain after the last entry of the log. It walks back to the
 // last valid entry, but not beyond entry from, because the chain before from is known.
 //
-// If damage hides the chain, it returns the log's last term as lost: data entries of terms up to lost cannot be checked. A group that
+// If damage hides the chain, it returns the highest term that the damage can have as lost: data entries of terms up to lost cannot be checked. A group that
 // elects a new leader can still continue, because the chain starts again with each term.
 func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain) (c chain, lost storage.Term, err error) {
+	hidden := b.LastTerm
 	for i := b.Last; i >= from; i-- {
 		h, err := log.Header(i)
 		if errors.Is(err, storage.ErrCorrupt) {
-			return chain{}, b.LastTerm, nil
+			return chain{}, hidden, nil
 		}
 		if err != nil {
 			return chain{}, 0, err
+		}
+		if hraft.LogType(h.Type) == hraft.LogNoop { // the first entry of its term
+			hidden = h.Term - 1
 		}
 		if hraft.LogType(h.Type) != hraft.LogCommand || h.Records == 0 {
 			continue
 		}
 		e, err := log.Entry(i)
 		if errors.Is(err, storage.ErrCorrupt) {
-			return chain{}, b.LastTerm, nil
+			return chain{}, hidden, nil
 		}
 		if err != nil {
 			return chain{}, 0, err
@@ -127,6 +135,9 @@ func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, from storag
 			return chain{}, 0, fmt.Errorf("raft: index %d, which holds %d records: %w", i, h.Records, err)
 		}
 		return c, 0, nil
+	}
+	if known.number == unknownNumber {
+		return chain{}, hidden, nil
 	}
 	return known, 0, nil
 }

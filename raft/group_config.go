@@ -41,6 +41,12 @@ type GroupConfig struct {
 	// Joining reports that this replica is being added to the group, until it is a voter. It must be set if the server may have had a
 	// replica of the group before. It must not block. Default: false.
 	Joining func() bool
+	// Holders returns all servers whose disks may have entries of the group; members are the newest that a log names.
+	// A replica gives up an entry only after all of them have answered. Default: the members.
+	Holders func(ctx context.Context, members []Member) ([]ServerID, error)
+	// GoodCopy returns the first offset of [from, to) of which another replica may have a good copy, or to. This one sends
+	// the corrupt records before it as lost, which older builds cannot read. It may block. Default: from.
+	GoodCopy func(from, to storage.Offset) storage.Offset
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
 	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
 	Full func() bool
@@ -119,6 +125,12 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	}
 	if c.Joining == nil {
 		c.Joining = func() bool { return false }
+	}
+	if c.Holders == nil {
+		c.Holders = allMembers
+	}
+	if c.GoodCopy == nil {
+		c.GoodCopy = func(from, _ storage.Offset) storage.Offset { return from }
 	}
 	if c.Room == nil {
 		c.Room = func(int64) bool { return true }

@@ -36,10 +36,9 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			answer.Applied, err = g.confirmHere(ctx, request)
-		} else if err = g.call(ctx, leader, request, &answer, nil); errors.Is(err, ErrRefused) { // an older version leads
-			err = g.call(ctx, leader, &ConfirmRequest{}, &answer, nil)
+			return err
 		}
-		return err
+		return g.confirmAt(ctx, leader, request, &answer)
 	})
 	if err != nil {
 		if g.ctx.Err() != nil {
@@ -48,6 +47,15 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 		return err
 	}
 	return g.waitApplied(ctx, answer.Applied, noEntries)
+}
+
+// confirmAt sends a *readIndexRequest or a *ConfirmRequest to another server.
+func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, answer *ConfirmResponse) error {
+	err := g.call(ctx, leader, request, answer, nil)
+	if errors.Is(err, ErrRefused) { // an older version leads
+		err = g.call(ctx, leader, &ConfirmRequest{}, answer, nil)
+	}
+	return err
 }
 
 // confirmHere answers a *readIndexRequest or a *ConfirmRequest on the leader.

@@ -27,6 +27,26 @@ func (n *testNode) followerPartition(t *testing.T) *testPartition {
 	return p
 }
 
+// trimmedLeader answers surveys as a leader that has deleted its first ten entries.
+type trimmedLeader struct{ NoPeers }
+
+func (p trimmedLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+	req, ok := request.(*surveyRequest)
+	if !ok {
+		return p.NoPeers.Call(group, to, request, response, body)
+	}
+	*response.(*surveyResponse) = surveyResponse{end: position{1, 10}, first: 11, leads: true, EntriesResponse: EntriesResponse{Next: req.to}}
+	return nil
+}
+
+// truncatedFollower restarts the follower with a trimmedLeader, and waits until it has given up its corrupt entries.
+func (n *testNode) truncatedFollower(t *testing.T) *testPartition {
+	t.Helper()
+	p := n.partition(func(c *PartitionConfig) { c.Server, c.Join, c.Peers = "2.1", true, trimmedLeader{} })
+	eventually(t, "the repair", func() bool { return !p.Group().Repairing() })
+	return p
+}
+
 // A follower restarts after a kill and has damage in entries that it had acknowledged. The leader and its term stay the same.
 func TestAFollowerCutsADamagedLogAndGetsItAgain(t *testing.T) {
 	n := newNode(t)
@@ -45,7 +65,7 @@ func TestAFollowerCutsADamagedLogAndGetsItAgain(t *testing.T) {
 	k.damage(entries[2].Data, entries[2].Data) // entry 5
 	for range 2 {                              // the second start comes before the leader has sent anything
 		k.open()
-		q := k.followerPartition(t)
+		q := k.truncatedFollower(t)
 		if last := k.log.Bounds().Last; last != 4 {
 			t.Fatalf("the log ends at %d", last)
 		}
@@ -65,7 +85,7 @@ func TestAFollowerCutsADamagedLogAndGetsItAgain(t *testing.T) {
 		k.close()
 	}
 	k.open()
-	q := k.followerPartition(t)
+	q := k.truncatedFollower(t)
 	if appendTo(t, q.Group(), 1, 7, 1, 7).Success { // the leader finds out where to begin
 		t.Fatal("entries after a gap were accepted")
 	}
@@ -160,6 +180,7 @@ func TestADamagedEntryOfTheLeaderIsNeverSent(t *testing.T) {
 	}
 }
 
+// Only a leader that knows the entry to be lost can send it.
 func TestAnEntryWithoutPayloadIsRefused(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -167,9 +188,10 @@ func TestAnEntryWithoutPayloadIsRefused(t *testing.T) {
 	_, err := p.Group().Deliver(&hraft.AppendEntriesRequest{
 		RPCHeader: header("1.1"), Term: 1, PrevLogEntry: 2, PrevLogTerm: 1, Entries: []*hraft.Log{command(3, 1, nil)},
 	})
-	wantErr(t, err, ErrRefused)
-	must(t, p.Group().Failed())
+	wantErr(t, err, ErrClosed)
 	p.Close()
+	must(t, p.Group().Failed())
+	wantRecords(t, n.log, 0, 0)
 }
 
 // silentPeers never answers.
@@ -301,7 +323,7 @@ func TestDamageAroundTheSnapshot(t *testing.T) {
 	p.Close()
 	k.damage(a, b)
 	k.open()
-	q := k.followerPartition(t)
+	q := k.truncatedFollower(t)
 	if last := k.log.Bounds().Last; last != 3 {
 		t.Fatalf("the log ends at %d", last)
 	}
@@ -414,7 +436,8 @@ func TestTornLogsOfAllReplicas(t *testing.T) {
 	}
 }
 
-// All nodes lose power during a write, and one of them never comes back. The others must continue without it.
+// All nodes lose power during a write, and one of them never comes back. The others continue only after its
+// disk is known to be gone, because it may have the only good copy.
 func TestTornLogsWithoutOneReplica(t *testing.T) {
 	g := newTrio(t, lasting) // a new leader would write after the record, which then is not the tail
 	must(t, g.leader().publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 500)).Err)
@@ -423,13 +446,27 @@ func TestTornLogsWithoutOneReplica(t *testing.T) {
 	}
 	nodes := g.killAll()
 	defer g.close()
+	var gone atomic.Bool
 	g.change = func(_ ServerID, c *PartitionConfig) {
 		c.HeartbeatTimeout, c.ElectionTimeout = 100*time.Millisecond, 100*time.Millisecond
+		c.Holders = func(context.Context, []Member) ([]ServerID, error) {
+			if gone.Load() {
+				return trioIDs[1:], nil
+			}
+			return trioIDs, nil
+		}
 	}
 	for _, id := range []ServerID{"2.1", "3.1"} {
 		nodes[id].damage(batch(7, 0, 500), batch(7, 0, 500))
 		nodes[id].open()
 		g.start(id, nodes[id])
 	}
+	for _, p := range g.replicas {
+		eventually(t, "the wait for 1.1", func() bool {
+			_, unheard := p.Group().Doubt()
+			return len(unheard) == 1 && unheard[0] == "1.1"
+		})
+	}
+	gone.Store(true)
 	must(t, g.leader().publish(&Pending{Producer: 8, Count: 1}, batch(8, 0, 500)).Err)
 }

@@ -1,18 +1,213 @@
 package raft
 
-// Doubt reports whether this replica may lack entries that it has acknowledged, because of corruption or a torn
-// write. unheard are the servers that must answer before it can help to elect a leader.
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A replica is in doubt if its log may lack entries that it has acknowledged. If it voted by what is left, a candidate
+// without those entries could win. So before it removes anything, it stores in its ballot how far the log may have
+// reached. Until the log reaches that far again, the replica votes only for logs that do, and not for itself.
+//
+// A torn last write causes doubt too, because an acknowledged write that was corrupted later looks the same.
+//
+// No timer ends the doubt. Either a leader confirms that the replica has everything, or all other replicas tell where
+// their logs end. No disk has more than the longest of these logs, so that one may lead.
+
+// position is where a log ends. Positions are ordered as Raft compares logs (§5.4.1).
+type position struct {
+	term  storage.Term
+	index storage.Index
+}
+
+func (p position) below(q position) bool {
+	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index)) < 0
+}
+
+func endOf(log *storage.Log) position {
+	b := log.Bounds()
+	return position{b.LastTerm, b.Last}
+}
+
+// unknownIndex is the index of a position above every end that the log can have had in the term.
+const unknownIndex = math.MaxUint64
+
+// Doubt reports whether this replica may lack entries that it has acknowledged, or waits for good copies of corrupt
+// ones. unheard are the servers that must answer before it can help to elect a leader.
 func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
-	r := g.current()
-	if r == nil || !endOf(g.cfg.Log).below(g.cfg.Stable.missing()) {
+	if !g.lacks() && !g.Repairing() {
 		return false, nil
 	}
-	r.trans.ends.mu.Lock()
-	defer r.trans.ends.mu.Unlock()
-	for _, m := range g.Members() {
-		if _, heard := r.trans.ends.of[m.Server]; m.Voter && m.Server != g.cfg.Server && !heard {
-			unheard = append(unheard, m.Server)
-		}
+	if p := g.doubts.unheard.Load(); p != nil {
+		unheard = slices.Clone(*p)
 	}
 	return true, unheard
+}
+
+// lacks reports whether the log may lack entries that this replica has acknowledged.
+func (g *Group) lacks() bool { return endOf(g.cfg.Log).below(g.cfg.Stable.missing()) }
+
+// torn reports whether that is because of its last write before a crash.
+func (g *Group) torn() bool { return g.lacks() && g.cfg.Stable.missing().index == unknownIndex }
+
+// mayElect returns an error if a log with this end may lack entries that this replica has acknowledged and forgotten.
+func (g *Group) mayElect(end position) error {
+	needed := g.cfg.Stable.missing()
+	if r := g.current(); r != nil {
+		if longest := r.longest.Load(); longest != nil && longest.below(needed) {
+			needed = *longest
+		}
+	}
+	if g.awaitsFirstLeader() || g.lacks() && end.below(needed) {
+		return fmt.Errorf("%w: no vote in group %d for a log that may lack entries", ErrRefused, g.cfg.ID)
+	}
+	return nil
+}
+
+// mayCampaign returns an error if this replica must not vote for itself.
+func (g *Group) mayCampaign() error { return g.mayElect(endOf(g.cfg.Log)) }
+
+// resolveDoubt works in the background until this run of raft has no doubt.
+func (g *Group) resolveDoubt(r *run) {
+	if g.cfg.Stable.missing() == (position{}) || r.doubted.Swap(true) {
+		return
+	}
+	g.goBackground(func() {
+		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has forgotten.
+		if g.confirm(r.trans.ctx, &ConfirmRequest{}, never, never) == nil {
+			g.endDoubt(r)
+		}
+	})
+	g.goBackground(func() {
+		defer g.doubts.forget()
+		defer r.doubted.Store(false)
+		g.retry(r.trans.ctx, func() bool {
+			if g.lacks() && g.Leader() == "" {
+				g.compareEnds(r)
+			}
+			return !g.lacks()
+		})
+	})
+}
+
+// endDoubt stores that this replica lacks nothing.
+func (g *Group) endDoubt(r *run) {
+	g.restartMu.Lock()
+	defer g.restartMu.Unlock()
+	if g.current() != r { // the next run may have lost more, and checks again
+		return
+	}
+	if err := g.cfg.Stable.clearMissing(); err != nil {
+		g.fail(err)
+	}
+}
+
+// compareEnds limits the doubt to the longest log, if all replicas answer.
+func (g *Group) compareEnds(r *run) {
+	s := g.newSurvey(r.trans.ctx)
+	if !s.askAll(surveyRequest{}, func(_ ServerID, a *surveyResponse) bool { return a.leads }) || !s.speaksForGroup() {
+		return
+	}
+	best, end, canLead := g.cfg.Server, endOf(g.cfg.Log), true
+	for _, id := range s.answered() {
+		if a := s.answers[id]; end.below(a.end) || end == a.end && !canLead {
+			best, end, canLead = id, a.end, hasVote(a.members, id) && hasVote(g.Members(), id)
+		}
+	}
+	if best == g.cfg.Server {
+		g.endDoubt(r)
+		if g.OnlyVoter() {
+			_ = g.Campaign() // if it fails, the timers decide
+		}
+		return
+	}
+	r.longest.Store(&end)
+	if from := g.committed() + 1; !canLead && hasVote(g.Members(), g.cfg.Server) && from >= s.answers[best].first {
+		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.term, from, end.index) })
+	}
+}
+
+// speaksForGroup reports whether a complete survey may end a doubt. It may not if entries that certainly existed, or
+// half of the voters, have gone with lost disks: an operator has to accept that.
+func (s *survey) speaksForGroup() bool {
+	g := s.group
+	if g.cfg.Joining() && !s.some(func(a *surveyResponse) bool { return !a.fresh }) {
+		return false
+	}
+	voters, gone := 0, 0
+	for _, m := range s.newestMembers() {
+		if m.Voter {
+			if voters++; m.Server != g.cfg.Server && s.answers[m.Server] == nil {
+				gone++
+			}
+		}
+	}
+	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *surveyResponse) bool { return !a.end.below(g.cfg.Stable.missing()) })
+}
+
+// doubts is what a replica in doubt knows about the others.
+type doubts struct {
+	unheard atomic.Pointer[[]ServerID] // in the last survey
+
+	mu    sync.Mutex
+	heard map[ServerID]claim
+}
+
+// claim is what a request has told about the log of its sender.
+type claim struct {
+	end   position
+	leads bool
+}
+
+// hear notes a request. Its sender may be in no configuration that this replica can read, or know no surveys.
+func (d *doubts) hear(request any) {
+	var from []byte
+	var term, index uint64
+	leads := false
+	switch r := request.(type) {
+	case *hraft.RequestVoteRequest:
+		from, term, index = r.ID, r.LastLogTerm, r.LastLogIndex
+	case *hraft.RequestPreVoteRequest:
+		from, term, index = r.ID, r.LastLogTerm, r.LastLogIndex
+	case *hraft.AppendEntriesRequest:
+		from, term, index, leads = r.ID, r.Term, unknownIndex, true
+	default:
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.heard == nil {
+		d.heard = make(map[ServerID]claim)
+	}
+	d.heard[ServerID(from)] = claim{position{storage.Term(term), storage.Index(index)}, leads}
+}
+
+func (d *doubts) lastHeard(server ServerID) (claim, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c, ok := d.heard[server]
+	return c, ok
+}
+
+func (d *doubts) heardFrom() []ServerID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Sorted(maps.Keys(d.heard))
+}
+
+// forget is called at each start of raft, because older claims say nothing about a new doubt.
+func (d *doubts) forget() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.heard = nil
+	d.unheard.Store(nil)
 }

@@ -58,6 +58,7 @@ type fsm struct {
 	// configured is called with each committed configuration.
 	configured func(hraft.Configuration)
 	moved      func() // called after entries were applied
+	skipped    func() // called after a lost entry
 
 	applied progress
 	mark    mark          // used only by the FSM goroutine
@@ -116,6 +117,10 @@ func (f *fsm) read(l *hraft.Log) (storage.Entry, error) {
 // command applies a command.
 func (f *fsm) command(e storage.Entry) any {
 	out := f.machine.Apply(e)
+	if isLost(e) {
+		f.mark.chain = chain{term: e.Term, number: unknownNumber}
+		f.skipped()
+	}
 	if e.Records > 0 {
 		if c, err := f.rule.chainAfter(e.Term, e.Payload); err == nil { // a damaged entry has no number
 			f.mark.chain = c

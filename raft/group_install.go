@@ -39,6 +39,9 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 
 // install calls store, which replaces the log, unless the log holds the last entry of the snapshot.
 func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, store func(storage.Snapshot) error) (*hraft.InstallSnapshotResponse, error) {
+	if err := g.checkFirstLeader(req.ID, req.Term); err != nil {
+		return nil, err
+	}
 	if m, ok := g.cfg.Machine.(recordMachine); ok && req.Term >= uint64(g.Term()) && !g.holds(blob.index, blob.term) {
 		if err := m.release(blob.mark.end, ServerID(req.ID)); err != nil {
 			return nil, fmt.Errorf("raft: group %d keeps its log: %w", g.cfg.ID, err) // the leader will try again

@@ -1,8 +1,8 @@
 package raft
 
 import (
+	"context"
 	"fmt"
-	"math"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -13,12 +13,15 @@ import (
 // earlier configurations, and raft acts on the last one that it has. So for a while the replica takes itself for the voter that it once was,
 // although it has forgotten what it acknowledged. If it lost the leader then, it could elect another one, with other such replicas or alone.
 //
-// So a new replica stores where the leader's log ended when it was added, as a position that it misses (group_damage.go). Until its own log
+// So a new replica stores where the leader's log ended when it was added, as a position that it misses (group_doubt.go). Until its own log
 // reaches that far, it does not stand for election, and votes only for logs that do. The leader makes it a voter only after that.
+//
+// The replica has forgotten its term too. A leader that was removed long ago would take it for its old voter, and commit
+// entries with it. So the replica takes its first term only from a leader that a majority has just confirmed.
 
 // noteLeadersEnd is called with each append. The first ones to an empty log ask whether it ends where the leader's does.
 func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
-	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (position{}) {
+	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (position{}) || req.Term < g.cfg.Stable.Term() {
 		return nil
 	}
 	first := g.cfg.Stable.missing() == position{}
@@ -27,27 +30,32 @@ func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 		return err
 	}
 	if first {
-		g.clearMissing(r)
+		g.resolveDoubt(r)
 	}
 	return nil
 }
 
-// predatesJoin reports whether this replica is new, and both its log and one with this end may stop before the entry that has added it.
-func (g *Group) predatesJoin(end position) bool {
-	if !g.cfg.Joining() {
-		return false
-	}
-	own, missing := endOf(g.cfg.Log), g.cfg.Stable.missing()
-	if missing == (position{}) {
-		return own == position{} // it has not heard from the leader
-	}
-	return missing.index != math.MaxUint64 && own.below(missing) && end.below(missing)
+// awaitsFirstLeader reports whether this replica is new, and does not know yet where the leader's log ends.
+func (g *Group) awaitsFirstLeader() bool {
+	return g.cfg.Joining() && endOf(g.cfg.Log) == position{} && g.cfg.Stable.missing() == position{}
 }
 
-// inThePast returns an error while the configuration of this replica may be an earlier one, from before it was added.
-func (g *Group) inThePast() error {
-	if g.predatesJoin(endOf(g.cfg.Log)) {
-		return fmt.Errorf("%w: the new replica of group %d has not caught up", ErrRefused, g.cfg.ID)
+// checkFirstLeader returns an error if this replica is new and has no term yet, unless the sender of a request proves
+// that it leads in that term. The real leader needs no new replica for its majority.
+func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
+	if !g.cfg.Joining() || g.cfg.Stable.Term() > 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, surveyTime)
+	defer cancel()
+	var now hraft.AppendEntriesResponse
+	err := g.confirmAt(ctx, ServerID(sender), &readIndexRequest{}, new(ConfirmResponse))
+	if err == nil { // every build answers an append of term 0 with its own term
+		probe := &hraft.AppendEntriesRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
+		err = g.call(ctx, ServerID(sender), probe, &now, nil)
+	}
+	if err != nil || now.Term != term {
+		return fmt.Errorf("%w: %s has not proved to a new replica that it leads group %d in term %d", ErrNoPeer, sender, g.cfg.ID, term)
 	}
 	return nil
 }

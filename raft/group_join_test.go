@@ -16,7 +16,7 @@ import (
 // rejoin starts a new replica, and gives it the first of the leader's 100 entries. That entry makes it one of the voters.
 func (c *testGroups) rejoin(t *testing.T, id ServerID, voters []ServerID) *Group {
 	t.Helper()
-	g := c.start(id, joining)
+	g := c.start(id, joining, func(cfg *GroupConfig) { must(t, cfg.Stable.advanceTerm(5)) }) // as after checkFirstLeader
 	if appendTo(t, g, 5, 100, 5, 100).Success {
 		t.Fatal("an empty log has entry 100")
 	}

@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -23,8 +24,9 @@ type logStore struct {
 	// applied returns the highest index given to the state machine. Entries up to it must never be removed as a conflict.
 	applied func() storage.Index
 	// single reports whether this server is the only one of the group. Then no other copy of a damaged entry exists, and none is sent to
-	// others, so the entry is treated as one without payload. In a larger group, reading a damaged entry is an error.
+	// others, so the entry is treated as one without payload. In a larger group, that holds only for lost entries.
 	single func() bool
+	lost   lostEntries
 	// first is the configuration that this server wrote as entry 1, and replaces
 	// that entry if it is damaged. It is nil if entry 1 came from a leader.
 	first []byte
@@ -42,11 +44,12 @@ type logStore struct {
 	rolled func() // called after a segment was sealed; must not block
 	logger *zap.Logger
 
+	chainLost atomic.Uint64 // damage hides the chain of commands up to this term (see rebuildChain), so StoreLogs refuses them; 0: none
+
 	// After the start, only raft's main goroutine uses the fields below.
-	chain     chain
-	chainLost storage.Term // damage hides the chain of commands up to this term (see rebuildChain), so StoreLogs refuses them; 0: none
-	scratch   []storage.Entry
-	seals     uint64 // Bounds.Seals of the log at the last call of StoreLogs
+	chain   chain
+	scratch []storage.Entry
+	seals   uint64 // Bounds.Seals of the log at the last call of StoreLogs
 
 	writes  *writeTimes  // nil if there is no observer
 	written atomic.Int64 // bytes of payload that StoreLogs has written in this run of the process
@@ -65,7 +68,9 @@ func (s *logStore) open() error {
 	}
 	b := s.log.Bounds()
 	s.seals = b.Seals
-	s.chain, s.chainLost, err = rebuildChain(s.log, s.rule, b, from, known)
+	var lost storage.Term
+	s.chain, lost, err = rebuildChain(s.log, s.rule, b, from, known)
+	s.chainLost.Store(uint64(lost))
 	return err
 }
 
@@ -127,7 +132,7 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	e, err := s.header(i)
 	if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration && e.Payload == nil {
 		e, err = s.log.Entry(i)
-		if errors.Is(err, storage.ErrCorrupt) && s.single() {
+		if errors.Is(err, storage.ErrCorrupt) && s.skips(i) {
 			e, err = s.header(i)
 		}
 	}
@@ -147,14 +152,16 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	return err
 }
 
-// entry returns an entry with its payload, which must not be changed. If the entry
-// is damaged and this server is the only one of the group, the payload is nil.
+// skips reports whether entry i, if it is corrupt, has no good copy anywhere.
+func (s *logStore) skips(i storage.Index) bool { return s.single() || s.lost.has(i) }
+
+// entry returns an entry with its payload, which must not be changed. If the entry is lost, the payload is nil.
 func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 	e, err := s.log.Entry(i)
 	if !errors.Is(err, storage.ErrCorrupt) {
 		return e, err
 	}
-	if !s.single() {
+	if !s.skips(i) {
 		s.damaged(err)
 		return e, err
 	}
@@ -162,9 +169,9 @@ func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 	return s.header(i)
 }
 
-// header returns an entry without its payload. In a group of one server, it returns commands without payload for a damaged range. The first
-// of them gets all the lost offsets, and the others none. So the offsets after the damage stay the same. No other replica exists that could
-// disagree. If entry 1 is damaged, its contents are known from first.
+// header returns an entry without its payload. It returns commands without payload for a lost range. The first
+// of them gets all the lost offsets, and the others none. So the offsets after the damage stay the same.
+// If entry 1 is damaged, its contents are known from first.
 func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	h, err := s.log.Header(i)
 	damage, ok := errors.AsType[*storage.CorruptError](err)
@@ -174,18 +181,17 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	if i == 1 && s.first != nil {
 		return storage.Entry{Index: 1, Term: 1, Type: uint8(hraft.LogConfiguration), Base: damage.Start, Payload: s.first}, nil
 	}
-	if !s.single() {
+	if !s.skips(i) {
 		s.damaged(err)
 		return h, err
 	}
-	h = storage.Entry{Index: i, Term: 1, Type: uint8(hraft.LogCommand), Base: damage.End}
+	lost := describeHole(s.log, damage)
+	h = storage.Entry{Index: i, Term: lost.lowest, Type: uint8(hraft.LogCommand), Base: damage.End}
 	if i == max(damage.FirstIndex, 2) {
 		h.Base, h.Records = damage.Start, uint32(damage.End-damage.Start)
 	}
-	if b := s.log.Bounds(); i == b.Last {
-		h.Term = b.LastTerm
-	} else if before, err := s.log.Header(damage.FirstIndex - 1); err == nil {
-		h.Term = before.Term
+	if i+1 == damage.EndIndex {
+		h.Term = lost.last
 	}
 	return h, nil
 }
@@ -224,7 +230,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 			Payload: l.Data,
 		}
 		if l.Type == hraft.LogCommand {
-			if s.chainLost >= e.Term {
+			if s.chainLost.Load() >= l.Term {
 				return s.refuse(fmt.Errorf("raft: index %d: the log is damaged, so the last valid entry of term %d is unknown", l.Index, l.Term))
 			}
 			var err error
@@ -244,6 +250,12 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	}
 	if err := s.log.Append(s.scratch, s.commit()); err != nil {
 		return s.refuse(fmt.Errorf("raft: appending index %d: %w", logs[0].Index, err))
+	}
+	// A change of members must never pass for a torn write: the replica would not know whom to ask for it.
+	if slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type == hraft.LogConfiguration && l.Index > 1 }) {
+		if err := s.log.Checkpoint(); err != nil {
+			return s.refuse(err)
+		}
 	}
 	if s.writes != nil {
 		s.writes.add(logs[0].Index, logs[len(logs)-1].Index, began, time.Now())
@@ -293,6 +305,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	if err := s.log.TruncateSuffix(from); err != nil {
 		return s.refuse(fmt.Errorf("raft: truncating from index %d: %w", low, err))
 	}
+	s.lost.truncate(from)
 	if err := s.open(); err != nil {
 		return s.refuse(fmt.Errorf("raft: after truncating from index %d: %w", low, err))
 	}

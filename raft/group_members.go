@@ -22,25 +22,39 @@ type Member struct {
 }
 
 // Members returns the latest configuration, which may not be committed yet. It returns nil if the group is stopped or waits for a leader.
+// While Repairing, it returns the latest one that can be read.
 func (g *Group) Members() []Member {
 	r := g.current()
 	if r == nil {
+		if c := g.members.Load(); c != nil && g.Repairing() {
+			return membersIn(*c)
+		}
 		return nil
 	}
 	leads := r.raft.State() == hraft.Leader
-	var out []Member
-	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
-		m := Member{Server: ServerID(s.ID), Voter: s.Suffrage == hraft.Voter}
+	out := membersIn(r.raft.GetConfiguration().Configuration())
+	for i := range out {
+		m := &out[i]
 		switch {
 		case !leads:
 		case m.Server == g.cfg.Server:
 			m.Matched, m.Contact = g.cfg.Log.Bounds().Last, time.Now()
 		default:
-			m.Matched, m.Contact = r.trans.followers.progress(s.ID)
+			m.Matched, m.Contact = r.trans.followers.progress(hraft.ServerID(m.Server))
 		}
-		out = append(out, m)
 	}
 	return out
+}
+
+func membersIn(c hraft.Configuration) (members []Member) {
+	for _, s := range c.Servers {
+		members = append(members, Member{Server: ServerID(s.ID), Voter: s.Suffrage == hraft.Voter})
+	}
+	return members
+}
+
+func hasVote(members []Member, id ServerID) bool {
+	return slices.ContainsFunc(members, func(m Member) bool { return m.Server == id && m.Voter })
 }
 
 // progress returns what the leader knows about a server.
@@ -77,10 +91,10 @@ func (g *Group) Campaign() error {
 		return ErrClosed
 	case r.raft.State() == hraft.Leader:
 		return nil
-	case !slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Server == g.cfg.Server && m.Voter }):
+	case !hasVote(g.Members(), g.cfg.Server):
 		return fmt.Errorf("%w: %s has no vote in group %d", ErrRefused, g.cfg.Server, g.cfg.ID)
 	}
-	if err := g.inThePast(); err != nil {
+	if err := g.mayCampaign(); err != nil {
 		return err
 	}
 	return r.trans.timeoutNow()
@@ -214,7 +228,7 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	applied := g.Applied()
 	g.takeSnapshot(r)
 	if infos := g.cfg.Log.Snapshots(); len(infos) == 0 || infos[len(infos)-1].Index < applied {
-		// A damaged entry that this server has skipped may be above the snapshot. The restart would cut the log there (see prepare).
+		// A damaged entry that this server has skipped may be above the snapshot. The restart would wait for a good copy (see prepare).
 		return fmt.Errorf("raft: group %d needs a newer snapshot before servers can be added", g.cfg.ID)
 	}
 	g.growing.Store(true)

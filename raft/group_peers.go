@@ -30,6 +30,7 @@ type Peers interface {
 	//	*RecordsRequest                *RecordsResponse
 	//	*EntriesRequest                *EntriesResponse
 	//	*readIndexRequest              *ConfirmResponse; Peers that do not know it return ErrRefused
+	//	*surveyRequest                 *surveyResponse; Peers that do not know it return ErrRefused
 	//	*outlineRequest                *outlineResponse; Peers that do not know it return ErrRefused
 	//
 	// The payload of the entries in a request must never be changed, not even

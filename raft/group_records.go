@@ -40,6 +40,8 @@ type RecordsRequest struct{ From, To storage.Offset }
 // RecordsResponse answers a RecordsRequest. Entries has the entries that hold the next records, one after the other:
 //
 //	Index u64 | Term u64 | Type u8 | Records u32 | Base u64 | Time i64 | Length u32 | Payload
+//
+// An entry without payload stands for records that are lost on all replicas.
 type RecordsResponse struct {
 	Next    storage.Offset // where the next request begins; To if nothing is left
 	Entries []byte
@@ -50,14 +52,21 @@ const recordsBytes = 1 << 20
 
 // recordsHere answers a RecordsRequest.
 func (g *Group) recordsHere(r *RecordsRequest) (*RecordsResponse, error) {
-	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() { // what it has there may never be committed
+	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
 	reader := g.cfg.Log.Reader(r.From)
 	defer reader.Close()
 	entries, err := reader.Next(r.To, recordsBytes)
 	if err != nil {
-		if errors.Is(err, storage.ErrCorrupt) {
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
+			if damage.Start > r.From { // nothing is left of the records before
+				return &RecordsResponse{Next: min(damage.Start, r.To)}, nil
+			}
+			if to := g.cfg.GoodCopy(r.From, min(damage.End, r.To, r.From+maxRecords)); to > r.From {
+				lost := storage.Entry{Index: damage.FirstIndex, Base: r.From, Records: uint32(to - r.From)}
+				return &RecordsResponse{Next: to, Entries: appendEntry(nil, lost)}, nil
+			}
 			g.damaged(err) // a replica with a good copy can lead instead
 		}
 		return nil, err
@@ -110,6 +119,9 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 	}
 	if err := g.Failed(); err != nil {
 		return nil, err
+	}
+	if g.Repairing() {
+		return nil, ErrClosed
 	}
 	if !g.importing.TryLock() {
 		return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)

@@ -4,15 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
-
-// A replica fetches damaged entries again from the other replicas (Repair). Both sides must know the entries to be committed. Then they are
-// the same on both: Raft never commits two entries with the same index (§5.4.3, State Machine Safety).
 
 // EntriesRequest asks a replica for its entries [From, To), as far as they are committed.
 type EntriesRequest struct{ From, To storage.Index }
@@ -27,14 +22,14 @@ type EntriesResponse struct {
 
 var errEnough = errors.New("raft: the answer is full")
 
-// entriesHere answers an EntriesRequest.
-func (g *Group) entriesHere(r *EntriesRequest) (*EntriesResponse, error) {
+// entriesHere answers an EntriesRequest with the entries up to last.
+func (g *Group) entriesHere(r *EntriesRequest, last storage.Index) (*EntriesResponse, error) {
 	a := &EntriesResponse{Next: r.From}
 	if first := g.cfg.Log.Bounds().First; r.From < first {
 		a.Next = min(first, r.To)
 		return a, nil
 	}
-	err := g.cfg.Log.Scan(r.From, min(r.To-1, g.Applied()), func(e storage.Entry) error {
+	err := g.cfg.Log.Scan(r.From, min(r.To-1, last), func(e storage.Entry) error {
 		if len(a.Entries) > 0 && len(a.Entries)+len(e.Payload) > recordsBytes {
 			return errEnough
 		}
@@ -58,6 +53,8 @@ func (g *Group) entriesHere(r *EntriesRequest) (*EntriesResponse, error) {
 type Repaired struct {
 	storage.Repaired
 	Lost bool // every other replica has answered, and none has a good copy of what is left
+	// Settled says that a replica has settled some of those entries. RepairRecords can fetch their records.
+	Settled bool
 }
 
 // Repair fetches damaged entries again from other replicas, and writes their segment again; see storage.Log.Repair. It repairs the other
@@ -76,156 +73,72 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	f := &fetcher{group: g, ctx: ctx}
-	for _, m := range g.Members() {
-		if m.Server != g.cfg.Server {
-			f.servers = append(f.servers, m.Server)
-		}
-	}
-	f.waits = len(f.servers) == 0 // this replica does not know the others yet
 	done := Repaired{Repaired: storage.Repaired{Left: []*storage.CorruptError{damage}}}
-	var err error
-	if f.find(damage) {
-		done.Repaired, err = g.cfg.Log.Repair(damage.FirstIndex, storage.Repairing{Fill: f.fill, Pause: pause})
-	} else {
-		err = ctx.Err()
+	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 || !g.repairing.TryLock() {
+		return done, nil // closeHoles is at work
 	}
+	defer g.repairing.Unlock()
+	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
+	var err error
+	done.Repaired, err = f.repair(damage, pause)
 	if err != nil {
 		err = fmt.Errorf("raft: repairing entry %d of group %d: %w", damage.FirstIndex, g.cfg.ID, err)
 		if errors.Is(err, storage.ErrFailed) {
 			g.fail(err)
 		}
 	}
-	done.Lost = len(done.Left) > 0 && !f.waits
+	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled
+	if done.Lost {
+		for _, c := range done.Left {
+			g.logs.lost.add(c.FirstIndex, c.EndIndex)
+		}
+	}
 	return done, err
 }
 
-// entriesTime bounds the wait for one answer.
-const entriesTime = 10 * time.Second
-
-// fetcher gets the entries for one call of Repair.
-type fetcher struct {
-	group   *Group
-	ctx     context.Context
-	servers []ServerID // the one that sent the last entries is first
-	waits   bool       // a server did not answer, or may have entries later
-
-	from   storage.Index    // where answer begins
-	answer *EntriesResponse // the last one with entries
-}
-
-// end returns the end of what can be fetched now.
-func (f *fetcher) end(damage *storage.CorruptError) storage.Index {
-	if known := f.group.Applied() + 1; known < damage.EndIndex {
-		f.waits = true
-		return known
-	}
-	return damage.EndIndex
-}
-
-// find reports whether a server has any of the damaged entries.
-func (f *fetcher) find(damage *storage.CorruptError) bool {
-	end := f.end(damage)
-	for at := damage.FirstIndex; at < end; {
-		a, next := f.get(at, end)
-		if a != nil {
-			return true
-		}
-		at = next
-	}
-	return false
-}
-
-// fill is storage.Repairing.Fill.
-func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) error) error {
-	end := f.end(damage)
-	for at := damage.FirstIndex; at < end; {
-		a, next := f.get(at, end)
-		if a != nil {
-			if err := eachEntry(a.Entries, add); err != nil {
-				return err
-			}
-			next = a.Next
-		}
-		at = next
-	}
-	return f.ctx.Err() // otherwise the entries that were not fetched would count as damaged everywhere
-}
-
-// get returns entries from entry from on. If no server has that entry, it returns nil, and the next entry that one may have.
-func (f *fetcher) get(from, end storage.Index) (a *EntriesResponse, next storage.Index) {
-	if f.answer != nil && f.from == from && f.answer.Next <= end {
-		return f.answer, 0
-	}
-	next = end
-	for i := 0; i < len(f.servers); {
-		a, err := f.ask(f.servers[i], from, end)
-		switch {
-		case err != nil:
-			f.waits = true
-			f.servers = slices.Delete(f.servers, i, i+1) // do not wait for it again
-			continue
-		case a.Next <= from:
-			f.waits = true
-		case len(a.Entries) > 0:
-			f.servers[0], f.servers[i] = f.servers[i], f.servers[0]
-			f.from, f.answer = from, a
-			return a, 0
-		default:
-			next = min(next, a.Next)
-		}
-		i++
-	}
-	return nil, next
-}
-
-func (f *fetcher) ask(server ServerID, from, end storage.Index) (*EntriesResponse, error) {
-	ctx, cancel := context.WithTimeout(f.ctx, entriesTime)
-	defer cancel()
-	a := new(EntriesResponse)
-	return a, f.group.call(ctx, server, &EntriesRequest{From: from, To: end}, a, nil)
-}
-
-// Records returns the entries of another replica that hold the records [from, to), which are committed. They may be original entries or what
-// is left of them (Partition.Rewrite), and the first and the last may reach beyond the range.
+// Records returns entries of other replicas that hold the records [from, to), which are committed. They may be original
+// entries, what is left of them (Partition.Rewrite), or lost ones. They may reach beyond the range, and overlap if one
+// replica continues where another is corrupt.
 //
 // Errors: that of the last replica that was asked; ErrNoPeer if there is none.
-func (g *Group) Records(ctx context.Context, from, to storage.Offset) ([]storage.Entry, error) {
-	err := error(&PeerError{Group: g.cfg.ID, reason: ErrNoPeer})
-	for _, m := range g.Members() {
-		if m.Server == g.cfg.Server {
-			continue
+func (g *Group) Records(ctx context.Context, from, to storage.Offset) (entries []storage.Entry, err error) {
+	err = &PeerError{Group: g.cfg.ID, reason: ErrNoPeer}
+	for {
+		before := from
+		for _, m := range g.Members() {
+			if m.Server == g.cfg.Server {
+				continue
+			}
+			from, err = g.recordsOf(ctx, m.Server, from, to, func(e storage.Entry) { entries = append(entries, e) })
+			if err == nil {
+				return entries, nil
+			}
 		}
-		var entries []storage.Entry
-		if entries, err = g.recordsOf(ctx, m.Server, from, to); err == nil {
-			return entries, nil
+		if from == before {
+			return nil, err
 		}
 	}
-	return nil, err
 }
 
-func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage.Offset) (entries []storage.Entry, err error) {
+// recordsOf calls add with the entries of one server, and returns how far it has got.
+func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage.Offset, add func(storage.Entry)) (storage.Offset, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
 	for from < to {
 		var a RecordsResponse
 		if err := g.call(ctx, server, &RecordsRequest{From: from, To: to}, &a, nil); err != nil {
-			return nil, err
+			return from, err
 		}
 		if a.Next <= from {
-			return nil, malformed("message", "records up to offset %d after a request from %d", a.Next, from)
+			return from, malformed("message", "records up to offset %d after a request from %d", a.Next, from)
 		}
-		err := eachEntry(a.Entries, func(e storage.Entry) error {
-			entries = append(entries, e)
-			return nil
-		})
-		if err != nil {
-			return nil, err
+		if err := eachEntry(a.Entries, func(e storage.Entry) error { add(e); return nil }); err != nil {
+			return from, err
 		}
 		from = a.Next
 	}
-	return entries, nil
+	return from, nil
 }
 
 // RepairRecords fetches damaged records of a settled segment again from another replica, which cannot send their entries any more. It is for
@@ -233,16 +146,16 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 //
 // Errors: those of Records and Rewrite.
 func (p *Partition) RepairRecords(ctx context.Context, segment storage.SettledSegment, pause func(bytes int64) error) error {
-	var damage *storage.CorruptError // the range that is being filled
+	var damage *storage.CorruptError // what is left of the range that is being filled
 	_, err := p.Rewrite([]storage.SettledSegment{segment}, Thinning{
 		All: true,
 		Keep: func(o storage.Offset, _ *wire.Record) bool {
 			return damage == nil || o >= damage.Start && o < damage.End
 		},
 		Damaged: func(c *storage.CorruptError, add func(storage.Entry) error) error {
-			damage = c
+			damage = new(*c)
 			defer func() { damage = nil }()
-			from := max(c.Start, p.LogStart()) // no replica serves the records below
+			from := max(c.Start, p.LocalStart()) // no replica serves the records below
 			if from >= c.End {
 				return nil
 			}
@@ -254,6 +167,7 @@ func (p *Partition) RepairRecords(ctx context.Context, segment storage.SettledSe
 				if err := add(e); err != nil {
 					return err
 				}
+				damage.Start = max(damage.Start, e.Base+storage.Offset(e.Records))
 			}
 			return nil
 		},

@@ -12,22 +12,22 @@ import (
 )
 
 // replay applies all entries that the log itself proves to be committed (storage.Bounds.CommitHint). It returns the state after them, which
-// NewRaft restores as if it were a snapshot, or nil if there is none.
+// NewRaft restores as if it were a snapshot, or nil if there is none. It stops at corrupt entries, and returns them.
 //
 // raft itself would replay the same entries from the last snapshot on. But it would read each into new memory, up to a whole segment, which
 // takes ten times as long as reading through one window. It would also have to find out first what is committed. After replay, raft has
 // only the few entries of the last write left.
-func (g *Group) replay() (*snapshotBlob, error) {
+func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	began := time.Now()
 	state := &snapshotBlob{}
 	if infos := g.cfg.Log.Snapshots(); len(infos) > 0 {
 		var err error
 		if state, err = g.snaps.load(infos[len(infos)-1].Index); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	if err := g.fsm.begin(state); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	from, b := state.index, g.cfg.Log.Bounds()
 	err := g.cfg.Log.Scan(from+1, min(b.CommitHint, b.Last), func(e storage.Entry) error {
@@ -43,33 +43,20 @@ func (g *Group) replay() (*snapshotBlob, error) {
 		state.index, state.term = e.Index, e.Term
 		return g.Failed()
 	})
-	if err == nil && !g.single.Load() {
-		err = g.checkHeaders(state.index+1, b.Last)
-	}
-	if err != nil && !(errors.Is(err, storage.ErrCorrupt) && g.single.Load()) { // GetLog skips the damaged entries one by one
-		return nil, err
+	damage, corrupt := errors.AsType[*storage.CorruptError](err)
+	if err != nil && !corrupt {
+		return nil, nil, err
 	}
 	if state.index == 0 {
-		return nil, nil
+		return nil, damage, nil
 	}
 	g.fsm.applied.reach(uint64(state.index))
 	if state.index > from {
 		state.mark = g.fsm.mark
 		if state.state, err = g.cfg.Machine.Snapshot(); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		g.logger.Debug("replayed", zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))
 	}
-	return state, nil
-}
-
-// checkHeaders looks for damage in the entries that are left for raft. The entries of
-// the last write are in the active segment, which was verified when the log was opened.
-func (g *Group) checkHeaders(from, to storage.Index) error {
-	for ; from <= to; from++ {
-		if _, err := g.cfg.Log.Header(from); err != nil {
-			return err
-		}
-	}
-	return nil
+	return state, damage, nil
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -22,15 +23,24 @@ type run struct {
 	stop     chan struct{} // closed when raft has shut down
 	done     sync.WaitGroup
 
+	doubted atomic.Bool              // see resolveDoubt
+	longest atomic.Pointer[position] // the end of the longest log, after compareEnds
+
 	closing bool // guarded by Group.mu; the run accepts no more futures
 }
 
-// start starts a run. The caller holds restartMu.
+// start starts a run, at once or after a repair of the log. The caller holds restartMu.
 func (g *Group) start() error {
-	boot, err := g.prepare()
+	boot, hole, err := g.prepare()
 	if err != nil {
 		return fmt.Errorf("raft: replaying the log of group %d: %w", g.cfg.ID, err)
 	}
+	if hole {
+		g.offline.Store(true)
+		g.goBackground(g.closeHoles)
+		return nil
+	}
+	g.doubts.forget()
 	if err := g.logs.open(); err != nil {
 		return err
 	}
@@ -56,8 +66,9 @@ func (g *Group) start() error {
 	g.run = r
 	g.mu.Unlock()
 	r.done.Go(func() { g.followLeadership(r) })
-	g.clearMissing(r)
-	if onlyVoter(servers, g.cfg.Server) && g.inThePast() == nil {
+	g.offline.Store(false)
+	g.resolveDoubt(r)
+	if onlyVoter(servers, g.cfg.Server) && g.mayCampaign() == nil {
 		if err := r.trans.timeoutNow(); err != nil {
 			g.logger.Warn("the only voter starts its election only after a timeout", zap.Error(err))
 		}
@@ -92,6 +103,7 @@ func (g *Group) halt(r *run) {
 	close(r.stop)
 	r.resolver.close()
 	r.done.Wait()
+	g.members.Store(new(r.raft.GetConfiguration().Configuration()))
 	g.mu.Lock()
 	g.run = nil
 	g.mu.Unlock()
@@ -138,7 +150,7 @@ func (s guardedStable) Set(key, value []byte) error {
 	if err := s.group.Failed(); err != nil {
 		return err
 	}
-	if err := s.group.inThePast(); err != nil && ServerID(value) == s.group.cfg.Server {
+	if err := s.group.mayCampaign(); err != nil && ServerID(value) == s.group.cfg.Server {
 		return err
 	}
 	err := s.group.storeBallot(func() error { return s.Stable.Set(key, value) })

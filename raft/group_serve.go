@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 // Serve answers a request that another replica sent with Peers.Call. body is the snapshot of an *hraft.InstallSnapshotRequest, otherwise
@@ -29,7 +31,9 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		}
 		return a, err
 	case *EntriesRequest:
-		return g.entriesHere(r)
+		return g.entriesHere(r, g.Applied())
+	case *surveyRequest:
+		return g.surveyHere(r)
 	case *ConfirmRequest, *readIndexRequest:
 		applied, err := g.confirmHere(ctx, r)
 		return &ConfirmResponse{Applied: applied}, err
@@ -52,12 +56,18 @@ func (g *Group) Deliver(request any) (any, error) {
 		return nil, err
 	}
 	run := g.current()
+	if run == nil || run.doubted.Load() {
+		g.doubts.hear(request)
+	}
 	if run == nil {
 		return nil, ErrClosed
 	}
 	deliver := run.trans.deliver
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
+		if err := g.checkFirstLeader(r.ID, r.Term); err != nil {
+			return nil, err
+		}
 		full := g.published(r.Entries) && g.cfg.Full()
 		if len(r.Entries) > 0 {
 			g.refused.Store(full)
@@ -68,32 +78,33 @@ func (g *Group) Deliver(request any) (any, error) {
 			_, _ = g.Deliver(&empty)
 			return nil, ErrFull
 		}
-		for _, l := range r.Entries {
-			if l.Type == hraft.LogCommand && len(l.Data) == 0 {
-				return nil, fmt.Errorf("%w: entry %d without its payload", ErrRefused, l.Index)
-			}
-		}
 		if err := g.noteLeadersEnd(run, r); err != nil {
 			return nil, err
 		}
 		run.trans.followers.witness.note(ServerID(r.ID), r.Term, r.LeaderCommitIndex)
+		if g.needsCopy(r) {
+			return g.copyAppend(run, r)
+		}
 		request = g.capped(r)
 		if isHeartbeat(r) {
 			deliver = run.deliverHeartbeat
 		}
 	case *hraft.RequestVoteRequest:
-		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
+		if err := g.mayElect(position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}); err != nil {
 			return nil, err
 		}
 		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
-		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
+		if err := g.mayElect(position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}); err != nil {
 			return nil, err
 		}
 		if err := run.forgetSilentLeader(); err != nil {
 			return nil, err
 		}
 	case *hraft.TimeoutNowRequest:
+		if err := g.mayCampaign(); err != nil && g.cfg.Stable.Term() == 0 { // it would get a term without a leader
+			return nil, err
+		}
 	default:
 		return nil, fmt.Errorf("%w: %T", ErrRefused, request)
 	}

@@ -26,8 +26,6 @@ type transport struct {
 	followers followers
 	rest      followerRest
 	timers    timers
-	ends      voterEnds
-	began     time.Time
 
 	booted func() // called when NewRaft has read the log, before it starts its goroutines
 }
@@ -42,7 +40,6 @@ func newTransport(g *Group, booted func()) *transport {
 		group:    g,
 		consumer: make(chan hraft.RPC),
 		booted:   booted,
-		began:    time.Now(),
 	}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	return t
@@ -247,10 +244,10 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 	return nil
 }
 
-// payload reads the payload of one entry. If this replica no longer leads, the log may already have a different entry at that index.
+// payload reads the payload of one entry; nil if it is lost. If this replica no longer leads, the log may already have a different entry at that index.
 func (t *transport) payload(l *hraft.Log) ([]byte, error) {
 	e, err := t.group.logs.entry(storage.Index(l.Index))
-	if err == nil && (uint64(e.Term) != l.Term || e.Payload == nil) {
+	if err == nil && uint64(e.Term) != l.Term {
 		err = fmt.Errorf("%w: entry %d of term %d", storage.ErrNotFound, l.Index, l.Term)
 	}
 	return e.Payload, err
@@ -267,17 +264,8 @@ func (t *transport) AppendEntriesPipeline(hraft.ServerID, hraft.ServerAddress) (
 	return nil, hraft.ErrPipelineReplicationNotSupported
 }
 
-// mayCampaign returns an error while this replica lacks entries that it has
-// acknowledged. It must not ask for votes then, because it would also vote for itself.
-func (t *transport) mayCampaign() error {
-	if t.mayLack(endOf(t.group.cfg.Log)) {
-		return fmt.Errorf("%w: group %d must first get back the entries that it lost", ErrRefused, t.group.cfg.ID)
-	}
-	return nil
-}
-
 func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestVoteRequest, resp *hraft.RequestVoteResponse) error {
-	if err := t.mayCampaign(); err != nil {
+	if err := t.group.mayCampaign(); err != nil {
 		return err
 	}
 	// An answer that is too late for this election still tells how long the next one must wait.
@@ -294,8 +282,8 @@ func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *h
 }
 
 func (t *transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse) error {
-	err := t.callBriefly(id, req, resp) // sent even if the answer must not count, because it tells the others where this log ends
-	return cmp.Or(t.mayCampaign(), err)
+	err := t.callBriefly(id, req, resp) // sent even if the answer must not count, because it tells older builds where this log ends
+	return cmp.Or(t.group.mayCampaign(), err)
 }
 
 func (t *transport) TimeoutNow(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse) error {

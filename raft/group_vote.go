@@ -114,7 +114,7 @@ func (t *transport) standNext(term uint64) {
 			return
 		}
 	}
-	if !g.undecided(term) || t.mayCampaign() != nil {
+	if !g.undecided(term) || t.group.mayCampaign() != nil {
 		return
 	}
 	if r := g.current(); r != nil && r.raft.State() == hraft.Candidate {

@@ -41,6 +41,11 @@ import (
 //	      as append, without Cut bytes after each entry's header
 //	13    rest (group_rest.go): Term u64 | LastIndex u64            nothing, when the rest ends
 //	14    read index (group_readindex.go): nothing                  as confirm
+//	15    survey (group_survey.go): From u64 | To u64 | Snapshot u8     u64 each: EndTerm, EndIndex, AfterTerm, AfterIndex,
+//	                                                                First, Committed, Applied, Start, Settled | u8 each:
+//	                                                                Leads, Doubt, Torn, Fresh | Count u32 | Count times
+//	                                                                (Voter u8, Length u8, server) |
+//	                                                                Length u32, snapshot | as entries
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -66,6 +71,7 @@ const (
 	kindOutline        uint8 = 12
 	kindRest           uint8 = 13
 	kindReadIndex      uint8 = 14
+	kindSurvey         uint8 = 15
 	kindError          uint8 = 255
 )
 
@@ -158,6 +164,8 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 		m.kind, m.head = kindRecords, appendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *EntriesRequest:
 		m.kind, m.head = kindEntries, appendUint64s(nil, uint64(r.From), uint64(r.To))
+	case *surveyRequest:
+		m.kind, m.head = kindSurvey, appendBool(appendUint64s(nil, uint64(r.from), uint64(r.to)), r.snapshot)
 	case *restRequest:
 		m.kind, m.head = kindRest, appendUint64s(nil, r.term, r.last)
 	case *ConfirmRequest:
@@ -291,6 +299,8 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 	case kindEntries:
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
+	case kindSurvey:
+		request = &surveyRequest{from: storage.Index(d.u64()), to: storage.Index(d.u64()), snapshot: d.bool()}
 	case kindOutline:
 		request = d.outline(sender)
 	case kindRest:
@@ -359,6 +369,18 @@ func encodeResponse(response any) []byte {
 		return append(appendUint64s(make([]byte, 0, 8+len(r.Entries)), uint64(r.Next)), r.Entries...)
 	case *EntriesResponse:
 		return append(appendUint64s(make([]byte, 0, 8+len(r.Entries)), uint64(r.Next)), r.Entries...)
+	case *surveyResponse:
+		b := appendUint64s(nil, uint64(r.end.term), uint64(r.end.index), uint64(r.after.term), uint64(r.after.index),
+			uint64(r.first), uint64(r.committed), uint64(r.applied), uint64(r.start), uint64(r.settled))
+		for _, flag := range []bool{r.leads, r.doubt, r.torn, r.fresh} {
+			b = appendBool(b, flag)
+		}
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(r.members)))
+		for _, m := range r.members {
+			b = append(append(appendBool(b, m.Voter), byte(len(m.Server))), m.Server...)
+		}
+		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(r.snapshot))), r.snapshot...)
+		return append(b, encodeResponse(&r.EntriesResponse)...)
 	}
 	panic(fmt.Sprintf("raft: no encoding for %T", response))
 }
@@ -390,6 +412,18 @@ func decodeResponse(kind uint8, b []byte, response any) error {
 	case *EntriesResponse:
 		r.Next = storage.Index(d.u64())
 		r.Entries = d.take(uint64(len(d.b)))
+	case *surveyResponse:
+		r.end = position{storage.Term(d.u64()), storage.Index(d.u64())}
+		r.after = position{storage.Term(d.u64()), storage.Index(d.u64())}
+		r.first, r.committed, r.applied = storage.Index(d.u64()), storage.Index(d.u64()), storage.Index(d.u64())
+		r.start, r.settled = storage.Offset(d.u64()), storage.Offset(d.u64())
+		r.leads, r.doubt, r.torn, r.fresh = d.bool(), d.bool(), d.bool(), d.bool()
+		for n := d.u32(); n > 0 && !d.bad; n-- {
+			r.members = append(r.members, Member{Voter: d.bool(), Server: ServerID(d.take(uint64(d.u8())))})
+		}
+		if r.snapshot = d.take(uint64(d.u32())); !d.bad {
+			return decodeResponse(kind, d.b, &r.EntriesResponse)
+		}
 	default:
 		panic(fmt.Sprintf("raft: no decoding for %T", response))
 	}

@@ -66,6 +66,7 @@ var requests = []any{
 	}, LogStart: 12, Since: 1_700_000_000_000},
 	&RecordsRequest{From: 3, To: 9},
 	&EntriesRequest{From: 3, To: 9},
+	&surveyRequest{from: 3, to: 9, snapshot: true},
 	&restRequest{RPCHeader: header("1.1"), term: 7, last: 5},
 	&ConfirmRequest{},
 	&readIndexRequest{},
@@ -107,6 +108,7 @@ func TestAnswersArriveAsTheyWere(t *testing.T) {
 		&ConfirmResponse{Applied: 9},
 		&RecordsResponse{Next: 9, Entries: []byte("entries")},
 		&EntriesResponse{Next: 9, Entries: []byte("entries")},
+		sampleSurvey,
 		&ForwardResponse{},
 	} {
 		got := reflect.New(reflect.TypeOf(response).Elem()).Interface()
@@ -115,6 +117,12 @@ func TestAnswersArriveAsTheyWere(t *testing.T) {
 			t.Errorf("got %+v, want %+v", got, response)
 		}
 	}
+}
+
+var sampleSurvey = &surveyResponse{
+	end: position{1, 2}, after: position{3, 4}, first: 5, committed: 6, applied: 7, start: 8, settled: 9, leads: true, torn: true,
+	members: []Member{{Server: "1.1", Voter: true}, {Server: "12.3"}}, snapshot: []byte("state"),
+	EntriesResponse: EntriesResponse{Next: 10, Entries: []byte("entries")},
 }
 
 func TestErrorsKeepTheirIdentity(t *testing.T) {
@@ -165,6 +173,7 @@ func FuzzMessages(f *testing.F) {
 	m, err := encodeRequest(1, outline, nil)
 	must(f, err)
 	f.Add(m.kind, m.bytes())
+	f.Add(kindSurvey, encodeResponse(sampleSurvey))
 	f.Add(kindError, encodeError(&NotLeaderError{Leader: "2.1"}))
 	f.Fuzz(func(t *testing.T, kind uint8, b []byte) {
 		if kind == kindError {
@@ -173,7 +182,7 @@ func FuzzMessages(f *testing.F) {
 			}
 			return
 		}
-		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}, &outlineResponse{}} {
+		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}, &outlineResponse{}, &surveyResponse{}} {
 			if decodeResponse(kind, b, response) == nil && !bytes.Equal(encodeResponse(response), b) {
 				t.Fatalf("%T changes", response)
 			}

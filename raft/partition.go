@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -29,6 +30,9 @@ type PartitionConfig struct {
 	// Room and Joining are as in GroupConfig.
 	Room    func(bytes int64) bool
 	Joining func() bool
+	// GoodCopy and Holders are as in GroupConfig.
+	GoodCopy func(from, to storage.Offset) storage.Offset
+	Holders  func(ctx context.Context, members []Member) ([]ServerID, error)
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
 	// Learners is as in GroupConfig.
@@ -225,6 +229,8 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
 		Room:             cfg.Room,
 		Joining:          cfg.Joining,
+		Holders:          cfg.Holders,
+		GoodCopy:         cfg.GoodCopy,
 		Learners:         cfg.Learners,
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,
@@ -241,7 +247,9 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		p.background.Wait()
 		return nil, err
 	}
-	p.raiseHighWatermark(committedEnd(cfg.Log)) // only now, because StartGroup may have cut a damaged log
+	if !p.group.Repairing() { // the repair may truncate the log
+		p.raiseHighWatermark(committedEnd(cfg.Log))
+	}
 	return p, nil
 }
 

@@ -99,7 +99,12 @@ func (p *Partition) Rewrite(segments []storage.SettledSegment, what Thinning, pa
 	}
 	if what.Damaged != nil {
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
-			return what.Damaged(damage, func(e storage.Entry) error { return how.Entry(e, add) })
+			return what.Damaged(damage, func(e storage.Entry) error {
+				if e.Lost() {
+					return add(e)
+				}
+				return how.Entry(e, add)
+			})
 		}
 	}
 	err = p.written("rewriting records", p.cfg.Log.Rewrite(segments, how))

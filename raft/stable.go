@@ -31,7 +31,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
 //
 // Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the one with the higher
-// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (group_damage.go).
+// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (group_doubt.go).
 //
 // Version 3 means that the two copies are in two files (ballotFiles). A program that reads only up to version 2 would write only one of
 // them. Version 2 has the same fields. Version 1 has no MissingTerm and MissingIndex.
@@ -322,23 +322,27 @@ func (s *Stable) recordMissing(end position) error {
 	return s.updateLocked(next)
 }
 
-// clearIfRestored clears the stored position if the log reaches that far again.
-func (s *Stable) clearIfRestored(end position) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.current
-	if next.missing == (position{}) || end.below(next.missing) {
-		return nil
+// NoteTorn stores that the log is about to lose a last write that may have been acknowledged. It is storage.Config.Torn
+// for a group that may have other replicas.
+func (s *Stable) NoteTorn() error {
+	b, exists := s.state()
+	if !exists {
+		return nil // StartGroup must still see that
 	}
-	next.missing = position{}
-	return s.updateLocked(next)
+	return s.recordMissing(position{storage.Term(b.term), unknownIndex})
 }
+
+// InDoubt reports whether the group has stored that its log may have lost entries.
+func (s *Stable) InDoubt() bool { return s.missing() != position{} }
 
 // clearMissing clears the stored position.
 func (s *Stable) clearMissing() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := s.current
+	if next.missing == (position{}) {
+		return nil
+	}
 	next.missing = position{}
 	return s.updateLocked(next)
 }

@@ -45,6 +45,14 @@ type Config struct {
 	// Observer receives measurements of writes. Default: none.
 	Observer Observer
 
+	// Torn is called before Open changes a last write that is torn or corrupt, so that a replica can store first that it
+	// may have forgotten something. If it fails, Open changes nothing. Default: none.
+	Torn func() error
+
+	// KeepTorn makes Open keep the good entries of such a write, and report the bad ones between them as damage. It is
+	// for a log whose other replicas can fill these holes. Default: the log ends before the first bad entry.
+	KeepTorn bool
+
 	// OnRoll is called after each sealing of a segment, by the goroutine that writes. It must not block or write to the log.
 	OnRoll func()
 }
@@ -74,6 +82,9 @@ func (c Config) withDefaults() Config {
 	c.SegmentBytes = roundUp(c.SegmentBytes, indexBlock)
 	if c.HotBytes == 0 {
 		c.HotBytes = defaultHotBytes
+	}
+	if c.Torn == nil {
+		c.Torn = func() error { return nil }
 	}
 	if c.OnRoll == nil {
 		c.OnRoll = func() {}

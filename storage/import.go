@@ -55,7 +55,7 @@ func (im *Import) Add(e Entry) error {
 	if im.none && im.w == nil && len(im.full) == 0 && e.Index > 0 {
 		im.at = mark{index: e.Index - 1, offset: min(im.from, e.Base)} // the peer's log start may lie within an entry
 	}
-	if e.Index < im.at.index || e.Base < im.at.offset {
+	if !e.Lost() && e.Index < im.at.index || e.Base < im.at.offset {
 		return fmt.Errorf("%w: entry %d at offset %d after entry %d and offset %d", ErrSequence, e.Index, e.Base, im.at.index, im.at.offset)
 	}
 	if im.w != nil && im.w.at.position+frameSize(len(e.Payload)) > im.log.cfg.SegmentBytes {
@@ -66,11 +66,11 @@ func (im *Import) Add(e Entry) error {
 	if err := im.begin(); err != nil {
 		return err
 	}
-	if err := im.w.add(e); err != nil {
-		return err
+	defer func() { im.at = im.w.at }()
+	if e.Lost() {
+		return im.w.addLost(e.Base, e.Base+Offset(e.Records))
 	}
-	im.at = im.w.at
-	return nil
+	return im.w.add(e)
 }
 
 func (im *Import) begin() (err error) {

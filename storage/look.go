@@ -25,9 +25,9 @@ func (l *Log) scanSettled(s *segment, each func(Entry, int64) error, damaged fun
 		switch {
 		case err != nil:
 			return err
-		case g != nil:
+		case g != nil && g.to.offset > g.from.offset:
 			err = damaged(g)
-		case f.records == 0:
+		case f.records == 0: // also corrupt entries without records, which nobody needs any more
 			continue
 		default:
 			err = each(f.entry(payload), scan.at.position-read)
@@ -37,7 +37,7 @@ func (l *Log) scanSettled(s *segment, each func(Entry, int64) error, damaged fun
 		}
 		read = scan.at.position
 	}
-	if g := scan.checkKnown(); g != nil {
+	if g := scan.checkKnown(); g != nil && g.to.offset > g.from.offset {
 		return damaged(g)
 	}
 	return nil

@@ -180,7 +180,7 @@ func (l *Log) recoverActive() error {
 	if err := l.checkHeader(s); err != nil {
 		return err
 	}
-	found, err := scanActive(s, size)
+	found, err := scanActive(s, size, l.cfg.KeepTorn)
 	if err != nil {
 		return &UnreadableError{Path: s.name(), Err: err}
 	}
@@ -189,6 +189,14 @@ func (l *Log) recoverActive() error {
 	l.commit = min(max(l.commit, found.commit), l.tail.index)
 	for i := range found.gaps {
 		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &found.gaps[i]))
+	}
+	if cut := found.used - found.end.position; cut > 0 || size%indexBlock != 0 || found.torn {
+		l.report.CutBytes, l.report.CutNonZero = cut, true
+		l.report.CutIndex, l.report.CutOffset = found.end.index+1, found.end.offset
+		l.report.CutPath, l.report.CutPosition = s.name(), found.end.position
+		if err := l.cfg.Torn(); err != nil {
+			return err
+		}
 	}
 	if err := l.repairFile(s, size, found); err != nil {
 		return &FailedError{Op: "recover " + s.name(), Err: err}
@@ -227,7 +235,8 @@ type found struct {
 	index  dense
 	commit Index
 	proven int64 // everything before this position was synced
-	gaps   []gap // damage before proven
+	gaps   []gap // damage before proven, and with Config.KeepTorn after it
+	torn   bool  // there is a gap after proven
 	used   int64 // end of the bytes to clear: the end of the last byte that is not zero, or of the last frame
 }
 
@@ -240,7 +249,7 @@ type found struct {
 //
 // In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the bytes directly after the
 // end, which every write clears. It also looks for good frames, which belong to a torn write.
-func scanActive(s *segment, size int64) (found, error) {
+func scanActive(s *segment, size int64, keepTorn bool) (found, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
 	scan := scanner{file: s.file, seed: s.seed, chunk: 4 * scanChunk, end: end, known: s.meta.end, at: s.beginning(), chained: true}
 	all := found{end: scan.at, index: newDense(s.meta.first), proven: s.meta.end.position}
@@ -274,7 +283,8 @@ func scanActive(s *segment, size int64) (found, error) {
 	all.end = scan.at
 	lastFrame := scan.at.position
 	for _, g := range gaps {
-		if g.from.position >= all.proven {
+		all.torn = g.from.position >= all.proven
+		if all.torn && !keepTorn {
 			all.end, all.commit = g.from, g.commit
 			all.index.cut(g.items)
 			break
@@ -323,11 +333,6 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 	s.ready = size
 	if s.meta.reused {
 		s.ready = min(size, s.zeroedTo(f.end.position))
-	}
-	if cut := f.used - f.end.position; cut > 0 || size%indexBlock != 0 {
-		l.report.CutBytes, l.report.CutNonZero = cut, true
-		l.report.CutIndex, l.report.CutOffset = f.end.index+1, f.end.offset
-		l.report.CutPath, l.report.CutPosition = s.name(), f.end.position
 	}
 	rewrite := f.end.position > f.proven
 	if !rewrite && f.used == f.end.position && size%indexBlock == 0 && size >= f.end.position {

@@ -185,6 +185,9 @@ func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) 
 		return damage
 	}
 	return how.Damaged(damage, func(e Entry) error {
+		if e.Lost() {
+			return w.addLost(max(e.Base, g.from.offset), min(e.Base+Offset(e.Records), g.to.offset))
+		}
 		last := g.to.index
 		if s.meta.thin {
 			last++ // the next good frame may be the rest of the same entry

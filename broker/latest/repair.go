@@ -3,6 +3,7 @@ package latest
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -52,6 +53,28 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 		return p.Base, p.End, nil
 	}
 	return 0, 0, fmt.Errorf("%w: no rewritten segment has offset %d", storage.ErrNotFound, at)
+}
+
+// Refill repairs a settled segment without hints by calling fill, which takes all that another replica has in its
+// damaged ranges. That is right as long as no replica can have dropped a deletion from the first such range on.
+//
+// Errors: ErrNoHints if the records are too old for that; those of fill.
+func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error) {
+	k.Refresh(func() bool {
+		at, stamp := s.Base, s.LastRecord // if no record comes before the damage, none can come back
+		before := func(e storage.Entry) error { at, stamp = e.Base, e.Time; return nil }
+		for _, earlier := range k.part.Log().Settled() {
+			if earlier.End <= s.Base && earlier.LastRecord > 0 {
+				at, stamp = earlier.Base, earlier.LastRecord
+			}
+		}
+		_ = k.part.Log().Look(s.ID, before) // it ends at the damage
+		if err = ErrNoHints; !k.part.Outlived(at, stamp, k.cfg.Grace) {
+			err = fill()
+		}
+		return err == nil
+	})
+	return err
 }
 
 // makeHints makes the hints of a segment that has none, because another replica has sent it. Without them, it could not be repaired.
@@ -120,7 +143,7 @@ func (l *lostRecords) fetch(damage *storage.CorruptError, add func(storage.Entry
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
+	for _, e := range slices.DeleteFunc(entries, storage.Entry.Lost) {
 		if err := add(e); err != nil {
 			return err
 		}

@@ -90,10 +90,11 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	if stable.Voted() && !dk.Data.Exists("catalog") {
 		return nil, dk.Data.Missing("catalog", "the list of streams")
 	}
-	if dk.CatalogLog, err = dk.OpenLog("catalog", cluster.CatalogGroup, dk.Log.Named("catalog"), nil, new(atomic.Int64)); err != nil {
+	catalog := LogOptions{Dir: "catalog", Group: cluster.CatalogGroup, Votes: stable, Replicated: true, Written: new(atomic.Int64)}
+	if dk.CatalogLog, err = dk.OpenLog(catalog, dk.Log.Named("catalog")); err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
-	return stable, dk.compareCatalog()
+	return stable, dk.compareCatalog(stable.InDoubt())
 }
 
 // Close closes what has been opened, and releases the data directory. The logs of partitions must be closed.

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -36,13 +37,27 @@ func (dk *Disk) newLogFiles() *filecache.Cache {
 // manyLogs is a number of partitions that together keep about a MiB of the heap.
 const manyLogs = 32
 
-// OpenLog opens a log below the data directory, and logs what recovery found. sealed is called after the log has sealed a segment; it may
-// be nil. written counts the bytes that are appended.
-func (dk *Disk) OpenLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
-	l, err := storage.Open(storage.Config{
-		FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, SegmentBytes: dk.Config().SegmentBytes,
-		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: sealed, Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, written, &dk.SyncTimes},
-	})
+// LogOptions describe a log for OpenLog.
+type LogOptions struct {
+	Dir        string // below the data directory
+	Group      uint64
+	Votes      *raft.Stable
+	Replicated bool          // other nodes may have replicas
+	Sealed     func()        // called after the log has sealed a segment; may be nil
+	Written    *atomic.Int64 // counts the bytes that are appended
+}
+
+// OpenLog opens a log, and logs what recovery found.
+func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
+	cfg := storage.Config{
+		FS: dk.LogFiles, Dir: o.Dir, Cluster: dk.Identity.Cluster, Partition: o.Group, SegmentBytes: dk.Config().SegmentBytes,
+		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: o.Sealed,
+		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
+	}
+	if dk.Clustered {
+		cfg.Torn, cfg.KeepTorn = o.Votes.NoteTorn, o.Replicated
+	}
+	l, err := storage.Open(cfg)
 	if err != nil {
 		return nil, err
 	}

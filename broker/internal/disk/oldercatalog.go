@@ -27,7 +27,8 @@ const (
 const catalogNoteEvery = 10 * time.Second
 
 // compareCatalog notices a catalog that ends before the point that was last noted. It must run before anything is added to the catalog.
-func (dk *Disk) compareCatalog() error {
+// inDoubt says that Raft knows of a loss, and gets the entries from the other nodes if there are any.
+func (dk *Disk) compareCatalog(inDoubt bool) error {
 	seen, err := dk.Data.readSeen()
 	if err != nil {
 		dk.Log.Warn("the note of how far the catalog reached cannot be read: the node does not notice an older catalog", zap.Error(err))
@@ -37,6 +38,9 @@ func (dk *Disk) compareCatalog() error {
 		dk.Log.Warn("the catalog ends earlier than it did before", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
 		if dk.Clustered {
 			state, err := cluster.ReadCatalog(dk.CatalogLog)
+			if inDoubt && (err != nil || len(state.Nodes) > 1 || dk.Identity.Joined()) {
+				return nil
+			}
 			if err == nil && len(state.Nodes) > 1 {
 				err = &base.ClusterError{Id: explain.ClusterRefused, Err: fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
 					"Put the newer one back, or start on an empty directory with --join and --replace %d", dk.Identity.Node)}

@@ -136,6 +136,8 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 			_, _ = c.Read(make([]byte, 1))
 			cancel()
 		})
+		asked := request
+		ps.serving.Go(func() { ps.declareLost(ctx, asked) })
 		member, err = ps.addJoiner(ctx, who, &request)
 		if err != nil && errors.Is(ctx.Err(), context.Canceled) && ps.Ctx.Err() == nil {
 			err = errJoinerGone

@@ -99,6 +99,7 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
+	Handle(ps, askDiskLost, ps.answerDiskLost)
 	Handle(ps, AskClock, func(context.Context, Nothing) (int64, error) { return ps.Config().Clock().UnixMilli(), nil })
 	return ps
 }

@@ -40,6 +40,7 @@ const (
 	AskPastSums  Question = 32 // console.Series; the node's earlier shares of it
 	AskReached   Question = 35 // nothing; the servers that the node reaches
 	askStamp     Question = 36 // stampNews; nothing
+	askDiskLost  Question = 37 // a node that is about to be replaced; nothing
 	AskClients   Question = 45 // roster.Query; roster.Answer
 	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
 	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made

@@ -3,11 +3,13 @@ package replica
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -18,19 +20,32 @@ const goodCopyTime = 2 * time.Second
 // goodCopyFrom returns the first offset of [start, end) that another replica can read, or end. A replica that does not answer counts as one that can: the
 // records are lost only if no replica has them. It may block.
 func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
-	if !p.Replicated() {
+	switch {
+	case p.Raft.Group().Repairing(): // it may not know the other replicas
+		return start
+	case !p.hasCopies():
 		return end
 	}
 	rs := p.replicas
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
 	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
-	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, rs.otherMembers(p), peer.AskReadable, request) {
+	others := slices.DeleteFunc(rs.otherMembers(p), rs.Catalog.State().DiskGone)
+	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, others, peer.AskReadable, request) {
 		if end = min(end, firstReadable(r.Reply, start)); end == start {
 			break
 		}
 	}
 	return end
+}
+
+// goodCopyForPeer is raft.GroupConfig.GoodCopy.
+func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
+	good := storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))
+	if good > from && p.replicas.AllRead(cluster.FormatRecovery) != nil {
+		return from
+	}
+	return good
 }
 
 // firstReadable returns the offset below which a replica cannot read the records from start on, by its reply to AskReadable.

@@ -57,7 +57,7 @@ func (p *Partition) dismissed(start, end uint64) bool {
 
 // repairState returns what becomes of a corrupt range.
 func (p *Partition) repairState(r DamagedRange) RepairState {
-	if !p.Replicated() {
+	if !p.hasCopies() {
 		return RepairLost
 	}
 	return p.Damage.stateOf(r)

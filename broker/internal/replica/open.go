@@ -195,7 +195,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self) // this replica is new, or takes the place of one that was lost
 		}
 		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
-		cfg.Joining = p.Joining.Load
+		cfg.Joining, cfg.Holders, cfg.GoodCopy = p.Joining.Load, p.holders, p.goodCopyForPeer
 		if isNew && !p.Joining.Load() {
 			p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
 		}
@@ -220,7 +220,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	rs.Partitions.groups.Store(group, p)
 	rs.failedStarts.Delete(group)
 	p.Attached.Opened()
-	if !p.alone(rs.Self) || p.Joining.Load() {
+	if doubt, _ := p.Raft.Group().Doubt(); doubt || !p.alone(rs.Self) || p.Joining.Load() {
 		if isNew && !cfg.Join && rs.peers.FirstUp(meta.Servers) == rs.Self && meta.Servers[0] != rs.Self {
 			_ = p.Raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
 		}
@@ -251,7 +251,10 @@ func (rs *Replicas) openLog(p *Partition, votes *raft.Stable, log *zap.Logger) (
 	case votes.Voted():
 		return nil, rs.disk.Data.Missing(dir, fmt.Sprintf("stream %q, partition %d", p.Stream().Name, p.Number))
 	}
-	return rs.disk.OpenLog(dir, p.Group, log.WithLazy(zap.Uint64("group", p.Group)), func() { rs.segmentSealed(p) }, &p.Written)
+	return rs.disk.OpenLog(disk.LogOptions{
+		Dir: dir, Group: p.Group, Votes: votes, Replicated: len(p.Stream().Partitions[p.Number].Nodes) > 1,
+		Sealed: func() { rs.segmentSealed(p) }, Written: &p.Written,
+	}, log.WithLazy(zap.Uint64("group", p.Group)))
 }
 
 // errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it
@@ -326,7 +329,7 @@ func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper,
 		},
 		Damaged: func(c *storage.CorruptError) bool {
 			rs.FoundDamage(p, c)
-			return p.Replicated() && p.Damage.repairable()
+			return p.hasCopies() && p.Damage.repairable() && c.End > p.Raft.LocalStart()
 		},
 		Lost: func(c *storage.CorruptError) bool { return Unread(p.keysError(p.Start(), c)).Why == Lost },
 	})

@@ -163,7 +163,7 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *cluster.Partition, log *
 	if votes.Voted() && !rs.disk.Data.Exists(dir) {
 		return rs.disk.Data.Missing(dir, "a partition that is being recovered")
 	}
-	data, err := rs.disk.OpenLog(dir, at.Group, log, nil, new(atomic.Int64))
+	data, err := rs.disk.OpenLog(disk.LogOptions{Dir: dir, Group: at.Group, Votes: votes, Written: new(atomic.Int64)}, log)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ const (
 
 // RepairDamage fetches damaged entries again from other replicas, until the node stops.
 //
-// The catalog is left out. Its log is short, since only the last entries stay, and a node that starts gets damaged ones again from the leader.
+// The catalog is left out. Its Raft group repairs the entries that it needs.
 func (rs *Replicas) RepairDamage() {
 	rs.LowerPriority()
 	tick := time.NewTicker(repairInterval)
@@ -39,11 +39,32 @@ func (rs *Replicas) RepairDamage() {
 			return
 		}
 		for _, p := range rs.Partitions.All() {
-			if p.Replicated() && !p.Gone.Load() && !rs.disk.Space.Full.Load() {
+			if p.hasCopies() && !p.Gone.Load() && !rs.disk.Space.Full.Load() {
 				rs.repair(p)
 			}
 		}
 	}
+}
+
+// hasCopies reports whether another replica, perhaps a learner, may have a good copy of corrupt records.
+func (p *Partition) hasCopies() bool { return !p.Raft.Group().Alone() }
+
+// holders is raft.GroupConfig.Holders. The catalog knows of learners that a corrupt log hides, and of disks that are gone.
+func (p *Partition) holders(ctx context.Context, _ []raft.Member) (servers []raft.ServerID, err error) {
+	if err := p.replicas.Catalog.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	state := p.replicas.Catalog.State()
+	at := p.PlaceIn(state)
+	if at == nil || !p.replicas.Holds(at) {
+		return nil, raft.ErrClosed
+	}
+	for _, id := range at.Nodes {
+		if n := state.Nodes[id]; n != nil && n.Run != "" { // a node that has never started has nothing
+			servers = append(servers, n.Server())
+		}
+	}
+	return servers, nil
 }
 
 // errDiskFull ends a repair, which needs room for a copy of a segment.
@@ -108,28 +129,71 @@ func (rs *Replicas) repair(p *Partition) {
 // raft.Partition.RepairRecords.
 func (p *Partition) repair(ctx context.Context, c *storage.CorruptError, pause func(int64) error) (done raft.Repaired, err error) {
 	defer p.Erasures.repair()()
-	all := p.Raft.Log().Settled()
-	in := slices.IndexFunc(all, func(s storage.SettledSegment) bool { return c.Start >= s.Base && c.Start < s.End })
-	if p.Latest == nil && (in < 0 || c.Start == c.End) {
-		return p.Raft.Group().Repair(ctx, c, pause)
-	}
-	if p.Latest == nil {
-		done.Base, done.End, err = all[in].Base, all[in].End, p.Raft.RepairRecords(ctx, all[in], pause)
-	} else {
-		done.Base, done.End, err = p.Latest.Repair(c.Start, p.Erasures.below())
-	}
-	switch {
-	case err == nil:
-		done.Filled = []storage.Range{{FirstIndex: c.FirstIndex, EndIndex: c.EndIndex, Start: c.Start, End: c.End}}
-	case p.Latest == nil:
-	case errors.Is(err, storage.ErrNotFound):
-		p.Latest.Refresh(func() bool {
-			done, err = p.Raft.Group().Repair(ctx, c, pause)
-			return len(done.Filled) > 0
-		})
-		if err == nil && done.Lost && in >= 0 { // the other nodes may have records, but no entries any more
-			err = latest.ErrNoHints
+	segment, settled := p.settledAt(c.Start)
+	if !settled || c.Start == c.End {
+		if done, err = p.repairEntries(ctx, c, pause); err != nil || !done.Settled || len(done.Filled) > 0 {
+			return done, err
 		}
+		if _, err := p.Raft.SettleBelow(c.End+1, false); err != nil {
+			return done, err
+		}
+		if segment, settled = p.settledAt(c.Start); !settled || c.Start == c.End {
+			return done, nil
+		}
+	}
+	return p.repairRecords(ctx, c, segment, pause)
+}
+
+// settledAt returns the settled segment with an offset.
+func (p *Partition) settledAt(o storage.Offset) (storage.SettledSegment, bool) {
+	all := p.Raft.Log().Settled()
+	if i := slices.IndexFunc(all, func(s storage.SettledSegment) bool { return o >= s.Base && o < s.End }); i >= 0 {
+		return all[i], true
+	}
+	return storage.SettledSegment{}, false
+}
+
+func (p *Partition) repairEntries(ctx context.Context, c *storage.CorruptError, pause func(int64) error) (done raft.Repaired, err error) {
+	repair := func() bool {
+		done, err = p.Raft.Group().Repair(ctx, c, pause)
+		return err == nil && (len(done.Filled) > 0 || len(done.Left) == 0)
+	}
+	if p.Latest != nil {
+		p.Latest.Refresh(repair)
+	} else {
+		repair()
+	}
+	return done, err
+}
+
+// repairRecords repairs a settled segment. Records that no replica has stay corrupt.
+func (p *Partition) repairRecords(ctx context.Context, c *storage.CorruptError, s storage.SettledSegment, pause func(int64) error) (done raft.Repaired, err error) {
+	if p.Latest != nil && !s.Compacted { // whole entries need no hints
+		if done, err := p.repairEntries(ctx, c, pause); err != nil || len(done.Filled) > 0 || len(done.Left) == 0 {
+			return done, err
+		}
+	}
+	err = latest.ErrNoHints
+	if p.Latest != nil && s.Compacted {
+		_, _, err = p.Latest.Repair(c.Start, p.Erasures.below())
+	}
+	fill := func() error { return p.Raft.RepairRecords(ctx, s, pause) }
+	switch start := max(c.Start, p.Raft.LocalStart()); {
+	case err == nil:
+	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End:
+		return raft.Repaired{Repaired: storage.Repaired{Left: []*storage.CorruptError{c}}, Lost: true}, nil
+	case p.Latest == nil:
+		err = fill()
+	case errors.Is(err, latest.ErrNoHints):
+		err = p.Latest.Refill(s, fill)
+	}
+	if err != nil {
+		return done, err
+	}
+	done.Base, done.End = s.Base, s.End
+	done.Filled = []storage.Range{{FirstIndex: c.FirstIndex, EndIndex: c.EndIndex, Start: c.Start, End: c.End}}
+	if s, ok := p.settledAt(c.Start); ok {
+		done.Left, err = p.Raft.Log().Check(s.ID, pause)
 	}
 	return done, err
 }

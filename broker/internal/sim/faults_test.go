@@ -51,6 +51,10 @@ var faults = map[string]func(*trial, *machine){
 	"flip":    (*trial).corruptVictim,
 	"oldcopy": (*trial).restoreOldCopy,
 
+	// Corruption on any machine.
+	"corrupt":    func(r *trial, m *machine) { r.corrupt(m); m.start() },
+	"corruptall": func(r *trial, _ *machine) { r.corrupt(r.machines...) },
+
 	// Operators.
 	"move":      (*trial).moveReplicas,
 	"transfer":  (*trial).transferLeadership,

@@ -57,8 +57,8 @@ func (w *world) partitionSettled(st *cluster.Stream, number int) error {
 			leaders++
 		}
 		g := p.Raft.Group()
-		fmt.Fprintf(&replicas, "\nnode %d: serves %v leader %q term %d end %d %v %+v",
-			m.id, p.Serves(), g.Leader(), g.Term(), p.High(), g.Members(), p.Raft.Log().Bounds())
+		fmt.Fprintf(&replicas, "\nnode %d: serves %v doubt %s leader %q term %d end %d %v %+v",
+			m.id, p.Serves(), fmt.Sprint(g.Doubt()), g.Leader(), g.Term(), p.High(), g.Members(), p.Raft.Log().Bounds())
 	}
 	if at.Target != nil || len(at.Leaving) > 0 || serving != len(at.Nodes) || len(ends) != 1 || leaders != 1 {
 		return fmt.Errorf("%s/%d %+v%s", st.Name, number, at, &replicas)

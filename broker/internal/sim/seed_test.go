@@ -109,7 +109,7 @@ func (r *trial) checkRecovery() {
 	r.await("hang", patience, func() error {
 		for name, running := range r.writers {
 			if running > 0 {
-				return fmt.Errorf("a call of %s has not returned", name)
+				return fmt.Errorf("a call of %s has not returned; the cluster: %v", name, r.settled())
 			}
 		}
 		return nil

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -127,6 +128,10 @@ func (w *world) read(c *client.Client, stream string, partitions uint32) ledger 
 	for p := range partitions {
 		for from := client.FromFirst(); ; {
 			got, err := c.Fetch(ctx, stream, p, from, client.Linearizable())
+			if errors.Is(err, client.ErrOffsetRange) && len(stored) > 0 && partitions == 1 { // retention has overtaken the read
+				stored, from = ledger{}, client.FromFirst()
+				continue
+			}
 			if !w.ok(err, "read "+stream) {
 				break
 			}

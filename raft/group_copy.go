@@ -1,0 +1,119 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A replica copies entries from another log, while raft is stopped, if raft cannot bring them:
+//
+//   - Only a learner has them, which never leads.
+//   - They are lost, or follow lost ones in the same term. A follower cannot work out their offsets (group_chain.go).
+//
+// A copy has the effect of appends whose answers never arrive, so it commits nothing.
+
+// copyLog copies the entries [from, to] of a server whose log ends in a term. Both logs are the same before from.
+func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.Index) error {
+	g, log := s.group, s.group.cfg.Log
+	same := from - 1 // the logs are the same up to here
+	for from <= to {
+		a := s.ask(server, surveyRequest{from: from, to: to + 1})
+		// With the same last term, all answers are about the log of one leader.
+		if a == nil || a.end.term != term || len(a.Entries) == 0 || a.end.below(endOf(log)) && a.committed < to {
+			return fmt.Errorf("raft: %s cannot send entry %d of group %d now", server, from, g.cfg.ID)
+		}
+		entries := a.list()
+		for ; len(entries) > 0 && from <= log.Bounds().Last; entries, from = entries[1:], from+1 {
+			own, err := log.Header(from)
+			if errors.Is(err, storage.ErrCorrupt) {
+				continue // the next readable entry decides
+			}
+			if err != nil {
+				return err
+			}
+			if own.Term != entries[0].Term {
+				break
+			}
+			same = from
+		}
+		var err error
+		switch {
+		case len(entries) == 0:
+			continue
+		case same < log.Bounds().Last:
+			err = g.truncate(same + 1)
+		default:
+			err = g.appendCopies(entries, a.committed)
+		}
+		if err != nil {
+			return err
+		}
+		same = log.Bounds().Last
+		from = same + 1
+	}
+	return nil
+}
+
+// appendCopies appends entries of a surveyResponse.
+func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) error {
+	last := entries[len(entries)-1]
+	if end := g.cfg.Log.Bounds().End; entries[0].Base != end {
+		return fmt.Errorf("%w: entry %d begins at offset %d, not at %d", storage.ErrSequence, entries[0].Index, entries[0].Base, end)
+	}
+	if g.cfg.Full() {
+		return ErrFull
+	}
+	if err := g.cfg.Stable.advanceTerm(uint64(last.Term)); err != nil {
+		return err
+	}
+	if isLost(last) {
+		return g.cfg.Log.AppendLost(last, committed)
+	}
+	if err := g.cfg.Log.Append(entries, min(committed, last.Index)); err != nil {
+		return err
+	}
+	return g.cfg.Log.Checkpoint() // see logStore.StoreLogs
+}
+
+// needsCopy reports whether an append has entries that only a copy can bring.
+func (g *Group) needsCopy(req *hraft.AppendEntriesRequest) bool {
+	chainLost := g.logs.chainLost.Load()
+	return slices.ContainsFunc(req.Entries, func(l *hraft.Log) bool {
+		return l.Type == hraft.LogCommand && (len(l.Data) == 0 || l.Term <= chainLost) && !g.matches(l.Index, l.Term)
+	})
+}
+
+// matches reports whether this replica has an entry of the leader, or knows it to be lost.
+func (g *Group) matches(index, term uint64) bool {
+	if index <= uint64(g.Applied()) {
+		return true
+	}
+	h, err := g.logs.header(storage.Index(index))
+	return err == nil && uint64(h.Term) == term
+}
+
+// copyAppend answers such an append in raft's place. If it fits the log, the copy starts, and the error makes the
+// leader send it again.
+func (g *Group) copyAppend(r *run, req *hraft.AppendEntriesRequest) (any, error) {
+	fits := func() bool { return req.Term >= uint64(g.Term()) && g.matches(req.PrevLogEntry, req.PrevLogTerm) }
+	switch {
+	case !fits():
+		return &hraft.AppendEntriesResponse{Term: r.raft.CurrentTerm(), LastLog: r.raft.LastIndex(), NoRetryBackoff: true}, nil
+	case g.cfg.Full():
+		return nil, ErrFull
+	}
+	g.repairOffline(r, func(s *survey) error {
+		if !fits() { // another leader came first
+			return nil
+		}
+		last, _ := lastOf(req)
+		from := max(storage.Index(req.PrevLogEntry), g.committed()) + 1
+		return s.copyLog(ServerID(req.ID), storage.Term(req.Term), from, storage.Index(last))
+	})
+	return nil, ErrClosed
+}

@@ -1,0 +1,74 @@
+package raft
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// fetcher gets good copies of corrupt entries from the other replicas.
+type fetcher struct {
+	*survey
+	limit storage.Index // it fetches only entries below
+
+	unsure    bool // a replica may have a good copy of an entry that was not fetched
+	settled   bool // a replica has settled such an entry
+	confirmed bool // a replica knows already that such an entry is lost
+}
+
+// repair rewrites the segment with damage, if a replica has any of the damaged entries.
+func (f *fetcher) repair(damage *storage.CorruptError, pause func(int64) error) (storage.Repaired, error) {
+	if err := f.fill(damage, func(storage.Entry) error { return errEnough }); err != errEnough {
+		return storage.Repaired{Left: []*storage.CorruptError{damage}}, err
+	}
+	return f.group.cfg.Log.Repair(damage.FirstIndex, storage.Repairing{Fill: f.fill, Pause: pause})
+}
+
+// fill is storage.Repairing.Fill.
+func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) error) error {
+	h, end := describeHole(f.group.cfg.Log, damage), min(damage.EndIndex, f.limit)
+	f.unsure = f.unsure || end < damage.EndIndex
+	for at := damage.FirstIndex; at < end; {
+		var entries []storage.Entry
+		entries, at = f.get(&h, at, end)
+		for _, e := range entries {
+			if err := add(e); err != nil {
+				return err
+			}
+		}
+	}
+	return f.ctx.Err() // otherwise the entries that were not fetched would count as damaged everywhere
+}
+
+// get returns entries of a hole from entry from on, and the next entry that a replica may have.
+func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry, next storage.Index) {
+	next = end
+	var knownLost, ambiguous, settled bool
+	complete := f.askAll(surveyRequest{from: from, to: end}, func(_ ServerID, a *surveyResponse) bool {
+		list, agreed := a.list(), h.agreed(f.group.committed(), a)
+		switch {
+		case len(list) == 0:
+			if from < a.first {
+				ambiguous, settled = true, settled || a.settled > a.start
+			}
+			if a.Next > from {
+				next = min(next, a.Next)
+			}
+		case isLost(list[0]):
+			next = min(next, list[len(list)-1].Index+1)
+			knownLost = knownLost || next <= agreed+1
+		case from <= agreed:
+			entries = slices.DeleteFunc(list, func(e storage.Entry) bool { return e.Index > agreed })
+		default:
+			ambiguous = ambiguous || h.mayHold(list[0])
+		}
+		return len(entries) > 0
+	})
+	if len(entries) > 0 {
+		return entries, entries[len(entries)-1].Index + 1
+	}
+	if f.confirmed = f.confirmed || knownLost; !knownLost {
+		f.unsure, f.settled = f.unsure || !complete || ambiguous, f.settled || settled
+	}
+	return nil, next
+}

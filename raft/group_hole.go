@@ -1,0 +1,134 @@
+package raft
+
+import (
+	"errors"
+	"slices"
+	"sync"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// hole is a range of corrupt entries, with what the readable entries around it tell about them.
+type hole struct {
+	*storage.CorruptError
+	lowest, highest storage.Term // of its entries
+	last            storage.Term // of its last entry; lowest if that is unknown
+	known           []position   // entries that the log certainly has
+}
+
+// describeHole relies on each term beginning with a no-op entry.
+func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
+	after := readableFrom(log, damage.EndIndex)
+	h := hole{CorruptError: damage, lowest: readableBefore(log, damage.FirstIndex).term, highest: after.Term}
+	h.last, h.known = h.lowest, []position{{after.Term, after.Index}, endOf(log)}
+	switch {
+	case hraft.LogType(after.Type) == hraft.LogNoop:
+		h.highest = max(h.lowest, after.Term-1)
+	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration: // Recover begins a term with that
+		h.last = after.Term
+	}
+	if damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start && readableBefore(log, damage.FirstIndex).index+1 == damage.FirstIndex {
+		h.highest = h.lowest
+	}
+	if h.lowest == h.highest {
+		h.known = append(h.known, position{h.lowest, damage.EndIndex - 1})
+	}
+	return h
+}
+
+// agreed returns up to which index the log is certainly the same as that of an answer. Committed entries are the same
+// (§5.4.3). Two logs with entries of one term are both, up to there, a prefix of the log of that term's leader (§5.3).
+func (h *hole) agreed(committed storage.Index, a *surveyResponse) storage.Index {
+	upTo, theirs := min(committed, a.committed), []position{a.after, a.end}
+	for _, e := range a.list() {
+		if !isLost(e) {
+			theirs = append(theirs, position{e.Term, e.Index})
+		}
+	}
+	for _, p := range h.known {
+		for _, q := range theirs {
+			if p.term == q.term {
+				upTo = max(upTo, min(p.index, q.index))
+			}
+		}
+	}
+	return upTo
+}
+
+// mayHold reports whether an entry of another log can be one of the hole.
+func (h *hole) mayHold(e storage.Entry) bool {
+	return e.Term >= h.lowest && e.Term <= h.highest && e.Base >= h.Start && e.Base+storage.Offset(e.Records) <= h.End
+}
+
+// readableFrom returns the header of the first readable entry from i on, or else the index and term of the log's end.
+func readableFrom(log *storage.Log, i storage.Index) storage.Entry {
+	for {
+		e, err := log.Header(i)
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
+			i = damage.EndIndex
+			continue
+		}
+		if end := endOf(log); err != nil {
+			return storage.Entry{Index: end.index, Term: end.term}
+		}
+		return e
+	}
+}
+
+// readableBefore returns the last entry before i whose term the log or a snapshot has; index 0 if there is none.
+func readableBefore(log *storage.Log, i storage.Index) position {
+	found := position{term: 1}
+	for _, s := range log.Snapshots() {
+		if s.Index < i {
+			found = position{s.Term, s.Index}
+		}
+	}
+	for i > found.index+1 {
+		e, err := log.Header(i - 1)
+		if err == nil {
+			return position{e.Term, e.Index}
+		}
+		damage, ok := errors.AsType[*storage.CorruptError](err)
+		if !ok {
+			break
+		}
+		i = damage.FirstIndex
+	}
+	return found
+}
+
+// isLost reports whether e stands for an entry of which no replica has a good copy.
+func isLost(e storage.Entry) bool {
+	return hraft.LogType(e.Type) == hraft.LogCommand && len(e.Payload) == 0
+}
+
+// lostEntries are the corrupt entries of which no replica has a good copy. A replica asks again after a restart.
+type lostEntries struct {
+	mu     sync.Mutex
+	ranges [][2]storage.Index // [from, to)
+}
+
+func (l *lostEntries) add(from, to storage.Index) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if r := [2]storage.Index{from, to}; !slices.Contains(l.ranges, r) {
+		l.ranges = append(l.ranges, r)
+	}
+}
+
+func (l *lostEntries) has(i storage.Index) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.ranges, func(r [2]storage.Index) bool { return r[0] <= i && i < r[1] })
+}
+
+// truncate forgets the entries from i on.
+func (l *lostEntries) truncate(i storage.Index) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for n := range l.ranges {
+		l.ranges[n][1] = min(l.ranges[n][1], i)
+	}
+}

@@ -1,0 +1,241 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// raft cannot run on a log with corrupt entries above the newest snapshot. Such a replica keeps its good entries,
+// answers surveys, and takes no other part until each hole is closed in one of these ways (protocol-aware recovery,
+// Alagappan et al., FAST 2018):
+//
+//  1. Any replica has the same entries. This one fetches them.
+//  2. A log that is at least as new has a good copy of all from the hole on. This one truncates its log, and is in doubt.
+//  3. A replica has applied the entries. This one takes its snapshot, and the hole stays for Repair.
+//  4. All replicas have answered, and the entries were never acknowledged. This one truncates its log.
+//  5. All replicas have answered, and none has a good copy. The entries are lost: they keep their offsets, and are skipped.
+
+// Repairing reports whether raft is stopped until this replica has got entries from the others.
+func (g *Group) Repairing() bool { return g.offline.Load() }
+
+// repairOffline stops a run, calls change, closes all holes and starts raft again. It does not wait for that.
+func (g *Group) repairOffline(r *run, change func(*survey) error) {
+	g.goBackground(func() {
+		g.restartMu.Lock()
+		if g.current() != r || g.Failed() != nil {
+			g.restartMu.Unlock()
+			return
+		}
+		g.offline.Store(true)
+		g.halt(r)
+		g.restartMu.Unlock()
+		g.changeOffline(change)
+		g.closeHoles()
+	})
+}
+
+// changeOffline changes the log while raft is stopped.
+func (g *Group) changeOffline(change func(*survey) error) {
+	g.repairing.Lock()
+	defer g.repairing.Unlock()
+	switch err := change(g.newSurvey(g.ctx)); {
+	case errors.Is(err, storage.ErrFailed):
+		g.fail(err)
+	case err != nil && g.ctx.Err() == nil:
+		g.logger.Warn("the replica could not repair its log, and will try again", zap.Error(err))
+	}
+}
+
+// closeHoles starts raft when the log has no hole above its snapshot.
+func (g *Group) closeHoles() {
+	var damage *storage.CorruptError // kept between attempts, because finding it reads the log
+	g.retry(g.ctx, func() (done bool) {
+		for closed := true; closed && !done; {
+			closed = false
+			g.changeOffline(func(s *survey) (err error) {
+				if damage == nil {
+					damage, err = g.firstHole()
+					if done = damage == nil && err == nil; damage == nil {
+						return err
+					}
+					g.cfg.Damaged(damage)
+				}
+				if closed, err = s.closeHole(damage); closed || err != nil {
+					damage = nil
+				}
+				closed = closed && err == nil
+				return err
+			})
+		}
+		return done
+	})
+	g.restartMu.Lock()
+	defer g.restartMu.Unlock()
+	if g.ctx.Err() != nil {
+		return
+	}
+	if err := g.start(); err != nil {
+		g.fail(fmt.Errorf("raft: starting group %d after a repair: %w", g.cfg.ID, err))
+	}
+}
+
+// retry calls attempt, with growing pauses, until it returns true or ctx ends. It logs for whom the replica waits.
+func (g *Group) retry(ctx context.Context, attempt func() bool) {
+	var told []ServerID
+	for began, pause := time.Now(), 20*time.Millisecond; !attempt() && sleep(ctx, pause); pause = min(2*pause, time.Second) {
+		if _, unheard := g.Doubt(); time.Since(began) > surveyTime && len(unheard) > 0 && !slices.Equal(unheard, told) && g.Leader() == "" {
+			told = unheard
+			g.logger.Warn("the log is corrupt or its last write is torn, so this replica waits for nodes that may have a good copy: "+
+				"start them, or replace them if their disks are lost", zap.Any("nodes", unheard))
+		}
+	}
+}
+
+// firstHole returns the first corrupt entries above the newest snapshot that are not known to be lost, or nil.
+func (g *Group) firstHole() (*storage.CorruptError, error) {
+	for from := newestSnapshot(g.cfg.Log) + 1; ; {
+		err := g.cfg.Log.Scan(from, g.cfg.Log.Bounds().Last, func(storage.Entry) error { return nil })
+		damage, ok := errors.AsType[*storage.CorruptError](err)
+		if !ok {
+			return nil, err
+		}
+		for from = max(from, damage.FirstIndex); from < damage.EndIndex; from++ {
+			if !g.logs.lost.has(from) {
+				return damage, nil
+			}
+		}
+	}
+}
+
+// closeHole tries the five ways, and reports whether one has changed something.
+func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err error) {
+	g, f := s.group, &fetcher{survey: s, limit: unknownIndex}
+	log := g.logger.With(zap.String("entries", fmt.Sprintf("[%d, %d)", damage.FirstIndex, damage.EndIndex)),
+		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
+	if g.cfg.Full() { // there is no room to rewrite the segment
+		f.unsure = f.fill(damage, func(storage.Entry) error { return errEnough }) != nil || f.unsure
+	} else if done, err := f.repair(damage, nil); err != nil {
+		return false, err
+	} else if len(done.Filled) > 0 {
+		log.Info("corrupt entries were fetched from another node, and are good now")
+		return true, nil
+	}
+	from := max(damage.FirstIndex, newestSnapshot(g.cfg.Log)+1)
+	for _, id := range s.answered() {
+		if s.supersedes(id, from, damage.Start) {
+			log.Info("the replica truncates its log before corrupt entries, because another node has a good log", zap.String("server", string(id)))
+			return true, g.truncate(from)
+		}
+	}
+	for _, id := range s.answered() {
+		if s.answers[id].applied+1 >= damage.EndIndex {
+			f.unsure = true // its state is better than one without the entries
+			if taken, err := s.takeSnapshot(id, damage); taken || err != nil {
+				return taken, err
+			}
+		}
+	}
+	switch {
+	case f.unsure:
+		return false, nil
+	case f.confirmed: // another replica has decided
+	case !s.askAll(surveyRequest{from: from, to: from + 1}, func(ServerID, *surveyResponse) bool { return false }):
+		return false, nil
+	case s.neverAcknowledged(from):
+		log.Info("the replica truncates its log before corrupt entries that were never acknowledged")
+		return true, g.truncate(from)
+	}
+	log.Error("no replica has a good copy of corrupt entries: they are skipped, and keep their offsets")
+	g.logs.lost.add(damage.FirstIndex, damage.EndIndex)
+	return true, nil
+}
+
+// supersedes reports whether a server's log is at least as new as this one, and can be read from an entry, with that
+// offset, to the end of this one.
+func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.Offset) bool {
+	end := endOf(s.group.cfg.Log)
+	for from <= end.index {
+		a := s.ask(server, surveyRequest{from: from, to: end.index + 1})
+		switch {
+		case a == nil || a.end.below(end):
+			return false
+		case from > a.end.index:
+			return true
+		case from >= a.first && (len(a.Entries) == 0 || isLost(a.list()[0])):
+			return false
+		case from < a.first:
+			to := min(a.settled, s.group.cfg.Log.Bounds().End)
+			if _, err := s.group.recordsOf(s.ctx, server, max(offset, a.start), to, func(storage.Entry) {}); err != nil {
+				return false
+			}
+		}
+		from = a.Next
+	}
+	return true
+}
+
+// takeSnapshot gets a snapshot that covers a hole from a server, with the entries up to it.
+func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (taken bool, err error) {
+	g := s.group
+	a := s.ask(server, surveyRequest{from: damage.EndIndex, to: damage.EndIndex, snapshot: true})
+	if a == nil || len(a.snapshot) == 0 {
+		return false, nil
+	}
+	blob, err := decodeSnapshot(a.snapshot)
+	if err != nil {
+		return false, err
+	}
+	h := describeHole(g.cfg.Log, damage)
+	if agreed := h.agreed(g.committed(), a); agreed < blob.index && !g.holds(blob.index, blob.term) {
+		if err := s.copyLog(server, a.end.term, max(agreed, g.committed())+1, blob.index); err != nil {
+			return false, err
+		}
+		if g.committed() < blob.index && !g.holds(blob.index, blob.term) {
+			return false, nil
+		}
+	}
+	g.logger.Info("the replica takes the state after corrupt entries from another node", zap.String("server", string(server)))
+	err = g.cfg.Log.SaveSnapshot(storage.Snapshot{Index: blob.index, Term: blob.term, Offset: blob.mark.end, Data: a.snapshot})
+	return err == nil, err
+}
+
+// neverAcknowledged reports whether a corrupt entry, of which no replica has a good copy, was not committed: fewer than
+// a majority can have synced it, or it is only in last writes that a power cut has torn. All have answered about it.
+func (s *survey) neverAcknowledged(i storage.Index) bool {
+	g := s.group
+	if g.committed() >= i || s.some(func(a *surveyResponse) bool { return a.committed >= i }) {
+		return false
+	}
+	synced, voters, mayHave := !g.torn(), 0, 0
+	for _, m := range s.newestMembers() {
+		a := s.answers[m.Server] // nil for this server, and for one whose disk is lost
+		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.list()[0]))
+		synced = synced || corrupt && !a.torn
+		if m.Voter {
+			if voters++; a == nil || a.doubt || corrupt {
+				mayHave++
+			}
+		}
+	}
+	return !synced || voters > 0 && mayHave <= voters/2
+}
+
+// truncate removes the entries from one on, and corrupt ones directly before it. The replica is then in doubt.
+func (g *Group) truncate(from storage.Index) error {
+	if err := g.cfg.Stable.recordMissing(endOf(g.cfg.Log)); err != nil {
+		return err
+	}
+	from = readableBefore(g.cfg.Log, from).index + 1
+	if err := g.cfg.Log.Rewind(from); err != nil {
+		return fmt.Errorf("raft: truncating the log of group %d: %w", g.cfg.ID, err)
+	}
+	g.logs.lost.truncate(from)
+	return nil
+}
