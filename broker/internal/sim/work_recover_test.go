@@ -19,7 +19,7 @@ func (r *trial) recoverWork() {
 	c, acked, done := r.connect(), map[uint64]string{}, false
 	r.goWriter("the producer of risky", func() {
 		for i := 0; r.pause(200 * time.Millisecond); i++ {
-			id := fmt.Sprint(i) // without the padding that the corruption faults look for
+			id := fmt.Sprint(i)
 			if a, err := c.Publish(r.ctx, client.Message{Subject: "risky", Value: []byte(id)}); err == nil {
 				if acked[a.Offset] != "" {
 					r.fail("ack", "risky: offset %d was acked twice", a.Offset)
