@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/tidewire/tidewire/raft"
@@ -32,6 +33,9 @@ func ReadCatalog(log *storage.Log) (*State, error) {
 	}
 	for ; next <= log.Bounds().Last; next++ {
 		e, err := log.Entry(next)
+		if errors.Is(err, storage.ErrCorrupt) && next > log.Bounds().CommitHint && len(m.current.Nodes) > 1 {
+			break // a torn write that waits for the other nodes; Recover removes it
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: index %d: %w", ErrCatalog, next, err)
 		}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -22,6 +23,18 @@ func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint6
 	}
 	cmd.Format = cmd.format()
 	b, err := json.Marshal(&cmd)
+	if err != nil {
+		return err
+	}
+	bounds := log.Bounds()
+	from := max(bounds.CommitHint+1, bounds.First)
+	for _, s := range log.Snapshots() {
+		from = max(from, s.Index+1)
+	}
+	err = log.Scan(from, bounds.Last, func(storage.Entry) error { return nil })
+	if torn, ok := errors.AsType[*storage.CorruptError](err); ok { // see ReadCatalog
+		err = log.TruncateSuffix(max(torn.FirstIndex, from))
+	}
 	if err != nil {
 		return err
 	}

@@ -121,7 +121,9 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
 	if g.cfg.Full() { // there is no room to rewrite the segment
 		f.unsure = f.fill(damage, func(storage.Entry) error { return errEnough }) != nil || f.unsure
-	} else if done, err := f.repair(damage, nil); err != nil {
+	} else if done, err := f.repair(damage, nil); errors.Is(err, storage.ErrSequence) {
+		f.unsure = true // the header of a corrupt last entry was wrong
+	} else if err != nil {
 		return false, err
 	} else if len(done.Filled) > 0 {
 		log.Info("corrupt entries were fetched from another node, and are good now")

@@ -25,10 +25,20 @@ func (l *Log) Sealed() []SealedSegment {
 	return out
 }
 
+// SegmentIDs returns the ids of all segments, with the active one, oldest first.
+func (l *Log) SegmentIDs() (ids []uint64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for _, s := range l.segments {
+		ids = append(ids, s.meta.id)
+	}
+	return ids
+}
+
 // pauseBytes is how much Check reads between two calls of pause.
 const pauseBytes = 1 << 20
 
-// Check reads a sealed segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to know of damage
+// Check reads a segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to know of damage
 // while other replicas are still good checks each segment from time to time. Check calls pause after each MiB or so, with the number of
 // bytes. pause may wait. If it returns an error, Check returns that error.
 //
@@ -39,12 +49,12 @@ func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*Corrupt
 		l.mu.RUnlock()
 		return nil, ErrClosed
 	}
-	at := slices.IndexFunc(l.segments, func(s *segment) bool { return s.meta.sealed && s.meta.id == id })
+	at := slices.IndexFunc(l.segments, func(s *segment) bool { return s.meta.id == id })
 	if at < 0 {
 		l.mu.RUnlock()
 		return nil, errReplaced
 	}
-	s, end := l.segments[at], l.segments[at].meta.end
+	s, end := l.segments[at], l.endLocked(l.segments[at])
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()

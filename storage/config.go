@@ -53,6 +53,10 @@ type Config struct {
 	// for a log whose other replicas can fill these holes. Default: the log ends before the first bad entry.
 	KeepTorn bool
 
+	// KeepCorrupt makes Open report bad entries of the last write as damage if none of their sectors is missing, so that
+	// they keep their offsets. Default: they count as torn.
+	KeepCorrupt bool
+
 	// OnRoll is called after each sealing of a segment, by the goroutine that writes. It must not block or write to the log.
 	OnRoll func()
 }

@@ -77,7 +77,8 @@
 //   - A bad frame before that position was once whole, so it is damage. Recovery quarantines its range and reports it. Reads never
 //     return it.
 //   - A bad frame at or after that position is what a crash during a write leaves. It was never acknowledged, unless it belongs to the
-//     very last write. Recovery cuts the log there, makes the cut durable by writing zeros, and reports it.
+//     very last write. Recovery cuts the log there, makes the cut durable by writing zeros, and reports it. Config.KeepCorrupt
+//     and Config.KeepTorn make exceptions.
 //
 // # Index file
 //

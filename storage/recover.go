@@ -180,7 +180,7 @@ func (l *Log) recoverActive() error {
 	if err := l.checkHeader(s); err != nil {
 		return err
 	}
-	found, err := scanActive(s, size, l.cfg.KeepTorn)
+	found, err := scanActive(s, size, &l.cfg)
 	if err != nil {
 		return &UnreadableError{Path: s.name(), Err: err}
 	}
@@ -235,8 +235,8 @@ type found struct {
 	index  dense
 	commit Index
 	proven int64 // everything before this position was synced
-	gaps   []gap // damage before proven, and with Config.KeepTorn after it
-	torn   bool  // there is a gap after proven
+	gaps   []gap // damage before proven, and what Config keeps after it
+	torn   bool  // a gap after proven may come from a crash
 	used   int64 // end of the bytes to clear: the end of the last byte that is not zero, or of the last frame
 }
 
@@ -249,27 +249,32 @@ type found struct {
 //
 // In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the bytes directly after the
 // end, which every write clears. It also looks for good frames, which belong to a torn write.
-func scanActive(s *segment, size int64, keepTorn bool) (found, error) {
+func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
 	scan := scanner{file: s.file, seed: s.seed, chunk: 4 * scanChunk, end: end, known: s.meta.end, at: s.beginning(), chained: true}
 	all := found{end: scan.at, index: newDense(s.meta.first), proven: s.meta.end.position}
 	type open struct {
 		gap
-		items  int
-		commit Index
+		items   int
+		commit  Index
+		arrived bool
 	}
 	var gaps []open
 	for {
 		pos := scan.at.position
 		f, _, g, err := scan.next()
-		if errors.Is(err, io.EOF) {
-			break
+		atEnd := errors.Is(err, io.EOF)
+		if atEnd && cfg.KeepCorrupt {
+			g, err = s.corruptTail(&scan, all.proven)
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, io.EOF) {
 			return found{}, err
 		}
+		if atEnd && g == nil {
+			break
+		}
 		if g != nil {
-			gaps = append(gaps, open{*g, all.index.n, all.commit})
+			gaps = append(gaps, open{*g, all.index.n, all.commit, atEnd})
 			for range g.to.index - g.from.index {
 				all.index.add(item{base: g.from.offset, damaged: true})
 			}
@@ -283,8 +288,14 @@ func scanActive(s *segment, size int64, keepTorn bool) (found, error) {
 	all.end = scan.at
 	lastFrame := scan.at.position
 	for _, g := range gaps {
-		all.torn = g.from.position >= all.proven
-		if all.torn && !keepTorn {
+		if g.from.position >= all.proven && !g.arrived {
+			arrived, err := s.arrived(&scan, all.proven, g.from.position, g.to.position)
+			if err != nil {
+				return found{}, err
+			}
+			all.torn = all.torn || !arrived || !cfg.KeepCorrupt
+		}
+		if all.torn && !cfg.KeepTorn {
 			all.end, all.commit = g.from, g.commit
 			all.index.cut(g.items)
 			break

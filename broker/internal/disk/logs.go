@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -54,6 +55,7 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: o.Sealed,
 		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
 	}
+	cfg.KeepCorrupt = o.Group != cluster.CatalogGroup // the catalog cannot skip a command
 	if dk.Clustered {
 		cfg.Torn, cfg.KeepTorn = o.Votes.NoteTorn, o.Replicated
 	}

@@ -166,6 +166,9 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 		_, err := group.Reconcile(ctx, voters, learners)
 		return true, err
 	}
+	if len(wanted) > 0 && !pl.replicas.MayShrink(ctx, at, wanted) {
+		return true, nil
+	}
 	settled, err := group.Reconcile(ctx, wanted, nil)
 	if err != nil || !settled {
 		return err == nil && pl.waitsForNode(group, wanted), err

@@ -26,6 +26,7 @@ type Replicas struct {
 	MoveRate    *raft.Throttle // of what goes to new replicas
 	Partitions  Set
 	Hooks       Hooks
+	verifying   sync.Mutex    // one replica is verified at a time
 	damageFound chan struct{} // wakes RepairDamage
 
 	avoided      atomic.Pointer[avoided] // see Avoid
@@ -43,6 +44,7 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	peer.Handle(rs.peers, peer.AskReplicas, rs.answerReplicas)
 	peer.Handle(rs.peers, peer.AskUpdate, rs.answerUpdate)
 	peer.Handle(rs.peers, peer.AskReadable, rs.answerReadable)
+	peer.Handle(rs.peers, peer.AskVerified, rs.answerVerified)
 	peer.Handle(rs.peers, peer.AskErased, rs.answerErased)
 	peer.Handle(rs.peers, peer.AskDeletions, rs.answerDeletions)
 	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)

@@ -66,17 +66,24 @@ func (m *machine) flip(f frame, at int) {
 	m.w.say("  node %d: entry %d of term %d in %s is corrupt", m.id, f.index(), f.term(), f.file)
 }
 
-// corruptText corrupts the first entry with a text. The node must be down.
-func (m *machine) corruptText(text string) {
+// entryWith returns the first entry with a text.
+func (m *machine) entryWith(text string) frame {
 	m.w.t.Helper()
-	for _, f := range slices.Concat(m.frames("catalog/"), m.frames("partitions/")) {
-		if at := bytes.Index(f.bytes, []byte(text)); at >= 0 {
-			m.flip(f, at)
-			return
-		}
+	frames := slices.Concat(m.frames("catalog/"), m.frames("partitions/"))
+	i := slices.IndexFunc(frames, func(f frame) bool { return bytes.Contains(f.bytes, []byte(text)) })
+	if i < 0 {
+		m.w.t.Fatalf("node %d has no entry with %q", m.id, text)
 	}
-	m.w.t.Fatalf("node %d has no entry with %q", m.id, text)
+	return frames[i]
 }
+
+func (m *machine) corruptText(text string) {
+	f := m.entryWith(text)
+	m.flip(f, bytes.Index(f.bytes, []byte(text)))
+}
+
+// corruptHeader corrupts the index of an entry. In the last write, that looks like a torn write.
+func (m *machine) corruptHeader(text string) { m.flip(m.entryWith(text), 16) }
 
 // corrupt cuts the power of machines, and corrupts entries of their partitions and of their catalog, often the last
 // ones. Each entry keeps one good copy on a disk that stays, so the contract allows no loss.

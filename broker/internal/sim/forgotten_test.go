@@ -97,19 +97,22 @@ func TestCorruptionAtTheStartOfEachCatalog(t *testing.T) {
 }
 
 // corruptLastWrite returns a world without power in which only node 1 has a good copy of the last record.
-func corruptLastWrite(t *testing.T) (*world, ledger) {
+func corruptLastWrite(t *testing.T, corrupt func(*machine, string)) (*world, ledger) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	w.publishNamed(acked, "first")
 	w.machines[2].stop()
 	w.publishNamed(acked, "precious")
 	w.cutAllPower()
-	w.machines[1].corruptText("precious")
+	corrupt(w.machines[1], "precious")
 	return w, acked
 }
 
-func TestCorruptLastWriteWaitsForTheGoodCopy(t *testing.T) {
-	w, acked := corruptLastWrite(t)
+func TestCorruptLastWriteWaits(t *testing.T) { waitsForGoodCopy(t, (*machine).corruptText) }
+func TestTornLastWriteWaits(t *testing.T)    { waitsForGoodCopy(t, (*machine).corruptHeader) }
+
+func waitsForGoodCopy(t *testing.T, corrupt func(*machine, string)) {
+	w, acked := corruptLastWrite(t, corrupt)
 	w.machines[1].start()
 	w.machines[2].start()
 	w.staysLeaderless(5 * time.Minute)
@@ -120,7 +123,7 @@ func TestCorruptLastWriteWaitsForTheGoodCopy(t *testing.T) {
 }
 
 func TestDoubtOutlastsCrashesDuringTheStart(t *testing.T) {
-	w, acked := corruptLastWrite(t)
+	w, acked := corruptLastWrite(t, (*machine).corruptHeader)
 	m := w.machines[1]
 	for step := 1; step <= 40; step++ {
 		m.crashAtStep(step, false)
@@ -144,7 +147,7 @@ func TestReplacementEndsTheWait(t *testing.T) {
 	for i, dir := range []string{"catalog/", "partitions/"} {
 		m := w.machines[i]
 		frames := m.frames(dir)
-		m.flip(frames[len(frames)-1], 0)
+		m.flip(frames[len(frames)-1], 16)
 		m.start()
 	}
 	w.staysLeaderless(2 * time.Minute)
@@ -214,6 +217,62 @@ func lostEverywhere(t *testing.T, end func(*machine)) {
 func TestRecordLostEverywhereAfterACrash(t *testing.T) { lostEverywhere(t, (*machine).cutPower) }
 func TestRecordLostEverywhereAfterAStop(t *testing.T)  { lostEverywhere(t, (*machine).stop) }
 
+func TestLastWriteLostWithADisk(t *testing.T) {
+	w, acked := corruptLastWrite(t, (*machine).corruptText)
+	w.machines[0].loseDisk()
+	w.checkLost(acked, "precious")
+}
+
+func TestLastWriteLostEverywhere(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "first", "recent")
+	for _, m := range w.machines {
+		m.cutPower()
+		m.corruptText("recent")
+	}
+	w.checkLost(acked, "recent")
+	w.publishNamed(acked, "idle")
+	time.Sleep(2*time.Minute + time.Second)
+	for _, m := range w.machines {
+		m.cutPower()
+		m.corruptHeader("idle")
+	}
+	w.checkLost(acked, "recent", "idle")
+}
+
+// Nobody has read the corrupt records yet.
+func TestShrinkingKeepsTheGoodCopies(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "record-1", "record-2", "record-3")
+	w.publishMore(w.connect(), "a", 100, acked) // seals their segment
+	for _, m := range w.machines {
+		m.stop()
+		m.corruptText(fmt.Sprint("record-", m.id))
+	}
+	w.heal()
+	w.await("recovery", time.Minute, w.settled)
+	w.ok(w.machines[0].setReplicas("a", 1), "shrink")
+	time.Sleep(10 * time.Second)
+	if at := w.leadersCatalog().Streams[1].Partitions[0]; len(at.Nodes) != 1 {
+		t.Fatalf("the stream has not shrunk: %+v", at)
+	}
+	w.recoversWith(acked)
+}
+
+// The survivor of two replicas cannot know whether its torn last write was acked.
+func TestTornSurvivorWaitsForAnOperator(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 2})
+	w.publishNamed(ledger{}, "first", "precious")
+	w.machines[0].cutPower()
+	w.machines[0].corruptHeader("precious")
+	w.machines[1].loseDisk()
+	w.heal()
+	w.staysLeaderless(2 * time.Minute)
+}
+
 // After an erasure the replicas send each other records, and no entries.
 func TestSettledRecordLostEverywhere(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
@@ -265,7 +324,7 @@ func goodCopyOnALearner(t *testing.T, corrupt string) {
 	}
 	w.publishNamed(acked, "record-1", "record-2")
 	voter.cutPower()
-	voter.corruptText(corrupt)
+	voter.corruptHeader(corrupt)
 	w.recoversWith(acked)
 }
 

@@ -6,31 +6,31 @@ import (
 	"hash/fnv"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/storage"
 )
 
 const (
-	// ScrubPeriod is how often the node reads each sealed segment, to find damage while other replicas are still good.
+	// ScrubPeriod is how often the node reads each segment, to find damage while other replicas are still good.
 	ScrubPeriod = 7 * 24 * time.Hour
 	// scrubInterval is how often the node looks for segments whose turn has come.
 	scrubInterval = time.Minute
 )
 
-// Scrub reads each sealed segment once in a ScrubPeriod, until the node stops. Nothing is noted, so it does not matter how often the node
+// Scrub reads each segment once in a ScrubPeriod, until the node stops. Nothing is noted, so it does not matter how often the node
 // restarts: each segment has its own time of the week (scrubTurn).
 func (kp *Keeper) Scrub() {
 	kp.LowerPriority()
 	tick := time.NewTicker(scrubInterval)
 	defer tick.Stop()
+	var ends map[*storage.Log]storage.Index
 	for from := time.Now(); ; {
 		select {
 		case <-tick.C:
 		case <-kp.Ctx.Done():
 			return
 		}
+		ends = kp.checkpointIdle(ends)
 		to := time.Now()
 		kp.ScrubFrom(from, to.Sub(from))
 		from = to
@@ -51,22 +51,31 @@ func (kp *Keeper) ScrubFrom(from time.Time, during time.Duration) {
 	since := time.Duration(from.UnixNano() % int64(ScrubPeriod))
 	pause := kp.Pace(replica.RepairRate)
 	for _, p := range kp.replicas.Partitions.All() {
-		for _, s := range p.Raft.Log().Sealed() {
-			if (scrubTurn(kp.Identity.Node, p.Group, s.ID)-since+ScrubPeriod)%ScrubPeriod >= during {
-				continue
-			}
-			damage, err := p.Raft.Log().Check(s.ID, pause)
-			if kp.Ctx.Err() != nil {
-				return
-			}
-			if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrClosed) {
-				kp.Log.Warn("a segment could not be checked for damage", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
-			}
-			for _, c := range damage {
-				kp.Metrics.DamagedAtCheck()
-				kp.Log.Error("records are damaged on disk", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(c))
-				kp.replicas.FoundDamage(p, c)
+		for _, id := range p.Raft.Log().SegmentIDs() {
+			if (scrubTurn(kp.Identity.Node, p.Group, id)-since+ScrubPeriod)%ScrubPeriod < during && kp.Ctx.Err() == nil {
+				_ = p.Scrub(id, pause) // it logs errors
 			}
 		}
 	}
+}
+
+// checkpointIdle records the end of each log that ends where it did in ends, and returns the current ends. Otherwise
+// corruption in the last write of an idle log could pass for a torn write, however old that write is.
+func (kp *Keeper) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage.Log]storage.Index {
+	logs := []*storage.Log{kp.disk.CatalogLog}
+	for _, p := range kp.replicas.Partitions.All() {
+		if !p.Raft.Group().Repairing() {
+			logs = append(logs, p.Raft.Log())
+		}
+	}
+	now := make(map[*storage.Log]storage.Index, len(logs))
+	for _, log := range logs {
+		if now[log] = log.Bounds().Last; now[log] != ends[log] || kp.Ctx.Err() != nil || kp.disk.Space.Full.Load() {
+			continue
+		}
+		if err := log.Checkpoint(); errors.Is(err, storage.ErrFailed) {
+			kp.Fatal(err)
+		}
+	}
+	return now
 }

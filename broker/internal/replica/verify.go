@@ -1,0 +1,90 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A replica that leaves may have the only good copy of a record. If a new replica takes its place, that one has just read
+// everything. Otherwise a replica that stays must read its log, and repair it, before the others leave.
+
+// verification names moves by cluster.Partition.Since.
+type verification struct{ begun, ended atomic.Uint64 }
+
+type verifyRequest struct {
+	Group uint64 `json:"group"`
+	Move  uint64 `json:"move"`
+}
+
+// MayShrink reports whether the leader may remove the replicas that a move gives up. The caller asks again later.
+func (rs *Replicas) MayShrink(ctx context.Context, at *cluster.Partition, staying []raft.ServerID) bool {
+	isNew := func(node uint64) bool { return slices.Contains(at.Joining, node) }
+	if at.Target == nil || len(at.Target) >= len(at.Nodes)-len(at.Joining) || slices.ContainsFunc(at.Target, isNew) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, verifyRequest{at.Group, uint64(at.Since)}) {
+		if r.Reply || errors.Is(r.Err, raft.ErrRefused) { // an older build cannot verify
+			return true
+		}
+	}
+	return false
+}
+
+// answerVerified answers AskVerified. The first question about a move starts the verification.
+func (rs *Replicas) answerVerified(_ context.Context, r verifyRequest) (bool, error) {
+	p := rs.Partitions.Group(r.Group)
+	if p == nil || p.Raft.Group().Repairing() {
+		return false, nil
+	}
+	if p.verified.begun.Swap(r.Move) != r.Move {
+		rs.Requests.Go(func() { p.verify(r.Move) })
+	}
+	awaited := func(d DamagedRange) bool { return p.repairState(d) != RepairLost }
+	return p.verified.ended.Load() == r.Move && !slices.ContainsFunc(p.Damage.Kept(p.Raft.LocalStart()), awaited), nil
+}
+
+// verify reads the whole log from the disk.
+func (p *Partition) verify(move uint64) {
+	rs, log := p.replicas, p.Raft.Log()
+	rs.verifying.Lock()
+	defer rs.verifying.Unlock()
+	rs.Log.Info("the replica is checked for corruption before others leave", zap.Stringer("partition", p), zap.Int64("bytes", log.Bounds().Bytes))
+	pause := rs.Pace(RepairRate)
+	for _, id := range log.SegmentIDs() {
+		if p.Scrub(id, pause) != nil {
+			p.verified.begun.Store(0)
+			return
+		}
+	}
+	p.verified.ended.Store(move)
+}
+
+// Scrub reads a segment, and has its corrupt entries repaired. It logs errors, and ignores a segment that is gone.
+func (p *Partition) Scrub(segment uint64, pause func(bytes int64) error) error {
+	rs := p.replicas
+	log := rs.Log.WithLazy(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+	damage, err := p.Raft.Log().Check(segment, pause)
+	for _, c := range damage {
+		rs.Metrics.DamagedAtCheck()
+		log.Error("records are damaged on disk", zap.Error(c))
+		rs.FoundDamage(p, c)
+	}
+	if errors.Is(err, storage.ErrNotFound) {
+		return nil
+	}
+	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
+		log.Warn("a segment could not be checked for damage", zap.Error(err))
+	}
+	return err
+}
