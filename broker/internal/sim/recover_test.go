@@ -37,8 +37,12 @@ func (w *world) placeOn(stream string, nodes ...uint64) (on []*machine) {
 }
 
 // recoverPartition previews and confirms the recovery of the first partition of a stream.
-func (w *world) recoverPartition(stream string) (got *adminv1.RecoverPartitionResponse, err error) {
-	err = w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) (err error) {
+func (w *world) recoverPartition(stream string) (*adminv1.RecoverPartitionResponse, error) {
+	return w.recoverThrough(w.machines[0], stream)
+}
+
+func (w *world) recoverThrough(m *machine, stream string) (got *adminv1.RecoverPartitionResponse, err error) {
+	err = w.admin(m, func(ctx context.Context, c *grpc.ClientConn) (err error) {
 		api := adminv1.NewPartitionServiceClient(c)
 		if got, err = api.RecoverPartition(ctx, &adminv1.RecoverPartitionRequest{Stream: stream, ValidateOnly: true}); err == nil {
 			got, err = api.RecoverPartition(ctx, &adminv1.RecoverPartitionRequest{Stream: stream, Etag: got.Etag})
@@ -178,6 +182,7 @@ func TestRecoveryFencesFormerReplicas(t *testing.T) {
 		t.Fatalf("got %v", got)
 	}
 	w.publishMore(w.connect(), "a", 5, acked)
+	entries := len(w.machines[4].frames("partitions/"))
 	for _, m := range w.machines[3:] {
 		for _, o := range w.machines[:3] {
 			w.net.Cut(m.ip, o.ip)
@@ -197,6 +202,9 @@ func TestRecoveryFencesFormerReplicas(t *testing.T) {
 			t.Error("the former replicas have acknowledged a record")
 		}
 		h.End(true)
+	}
+	if len(w.machines[4].frames("partitions/")) > entries {
+		t.Error("the former replicas have elected a leader")
 	}
 	w.heal()
 	w.await("recovery", time.Minute, w.restored)

@@ -28,14 +28,17 @@ func (r *trial) recoverWork() {
 			}
 		}
 	})
-	go func() {
+	operate := func(m *machine) {
 		for ; !done && r.ctx.Err() == nil; time.Sleep(time.Second) {
-			if got, err := r.recoverPartition("risky"); err == nil {
+			if got, err := r.recoverThrough(m, "risky"); err == nil {
 				r.say("  recovered: %v", got)
 				r.counts["recoveries"]++
 			}
 		}
-	}()
+	}
+	for _, m := range r.machines { // a call to a node that is down takes long
+		go operate(m)
+	}
 	r.finally(func() {
 		done = true
 		r.await("lost", patience, func() error { return r.keptOrReported(c, "risky", maps.Clone(acked)) })
