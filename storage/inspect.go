@@ -19,7 +19,7 @@ func Inspect(fsys FS, dir string) (*Log, error) {
 	if m.removed {
 		return nil, ErrRemoved
 	}
-	cfg := Config{FS: inspectFS{fsys}, Dir: dir, Cluster: m.cluster, Partition: m.partition, HotBytes: -1}
+	cfg := Config{FS: inspectFS{fsys}, Dir: dir, Cluster: m.cluster, Partition: m.partition, HotBytes: -1, KeepCorrupt: true}
 	l := &Log{cfg: cfg.withDefaults(), fs: cfg.FS, dir: dir, failed: &FailedError{Op: "write", Err: ErrReadOnly}}
 	l.hot = hotTail{limit: -1}
 	l.load(&m)

@@ -182,7 +182,7 @@ func recoverLogs(d *disk.Dir, id base.Identity, me *cluster.Node, plan *Recovery
 		if err != nil {
 			return err
 		}
-		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group})
+		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: true})
 		if err != nil {
 			return fmt.Errorf("%s: %w", dir, err)
 		}

@@ -149,6 +149,13 @@ func (d *Damage) tried(now time.Time, state RepairState) (isNew bool) {
 	return isNew
 }
 
+// retrySoon ends the wait that tried has begun.
+func (d *Damage) retrySoon() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.wait, d.again = 0, time.Time{}
+}
+
 // stateOf returns what becomes of a damaged range.
 func (d *Damage) stateOf(r DamagedRange) RepairState {
 	d.mu.Lock()

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
@@ -20,17 +21,23 @@ const goodCopyTime = 2 * time.Second
 // goodCopyFrom returns the first offset of [start, end) that another replica can read, or end. A replica that does not answer counts as one that can: the
 // records are lost only if no replica has them. It may block.
 func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
+	rs := p.replicas
+	state, others := rs.Catalog.State(), rs.otherMembers(p)
 	switch {
-	case p.Raft.Group().Repairing(): // it may not know the other replicas
-		return start
 	case !p.hasCopies():
 		return end
+	case len(others) == 0 || p.Raft.Group().Repairing(): // Raft is stopped, so the other replicas are not known
+		return start
 	}
-	rs := p.replicas
+	others = slices.DeleteFunc(others, state.DiskGone)
+	for _, server := range serversWithData(state, p.PlaceIn(state)) { // a new replica has an old list of members
+		if server != rs.Self && !slices.Contains(others, server) {
+			others = append(others, server)
+		}
+	}
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
 	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
-	others := slices.DeleteFunc(rs.otherMembers(p), rs.Catalog.State().DiskGone)
 	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, others, peer.AskReadable, request) {
 		if end = min(end, firstReadable(r.Reply, start)); end == start {
 			break
@@ -110,6 +117,9 @@ func (p *Partition) readableFrom(from, end storage.Offset) storage.Offset {
 			return from
 		}
 		damage := p.NoteDamage(err)
+		if at > from || damage == nil && err != nil && !errors.Is(err, storage.ErrOutOfRange) {
+			return from // deleted, or not readable just now: neither is a loss
+		}
 		if damage == nil || damage.End <= at {
 			break
 		}

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -50,7 +51,7 @@ func (rs *Replicas) RepairDamage() {
 func (p *Partition) hasCopies() bool { return !p.Raft.Group().Alone() }
 
 // holders is raft.GroupConfig.Holders. The catalog knows of learners that a corrupt log hides, and of disks that are gone.
-func (p *Partition) holders(ctx context.Context, _ []raft.Member) (servers []raft.ServerID, err error) {
+func (p *Partition) holders(ctx context.Context, _ []raft.Member) ([]raft.ServerID, error) {
 	if err := p.replicas.Catalog.Confirm(ctx); err != nil {
 		return nil, err
 	}
@@ -59,12 +60,20 @@ func (p *Partition) holders(ctx context.Context, _ []raft.Member) (servers []raf
 	if at == nil || !p.replicas.Holds(at) {
 		return nil, raft.ErrClosed
 	}
+	return serversWithData(state, at), nil
+}
+
+// serversWithData returns the servers that may have a replica of a partition. at may be nil.
+func serversWithData(state *cluster.State, at *cluster.Partition) (servers []raft.ServerID) {
+	if at == nil {
+		return nil
+	}
 	for _, id := range at.Nodes {
 		if n := state.Nodes[id]; n != nil && n.Run != "" { // a node that has never started has nothing
 			servers = append(servers, n.Server())
 		}
 	}
-	return servers, nil
+	return servers
 }
 
 // errDiskFull ends a repair, which needs room for a copy of a segment.
@@ -118,6 +127,9 @@ func (rs *Replicas) repair(p *Partition) {
 		case state == repairRuns:
 			state = RepairLost
 		}
+	}
+	if p.Raft.Group().Repairing() { // it may end at any moment
+		defer p.Damage.retrySoon()
 	}
 	if p.Damage.tried(time.Now(), state) && state == RepairLost {
 		log.Error("no other node has a good copy of damaged records: they are lost", zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))

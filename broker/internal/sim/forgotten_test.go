@@ -44,6 +44,14 @@ func (w *world) recoversWith(acked ledger) {
 	w.publishNamed(acked, fmt.Sprint("new-", len(acked)))
 	w.checkStored("a", 1, acked)
 	w.await("finding", 2*time.Minute, w.healthy)
+	for _, m := range w.machines {
+		w.await("repair", 10*time.Second, func() error {
+			if left, _ := m.node().Replicas.Damaged(); len(left) > 0 {
+				return fmt.Errorf("node %d still reports %v", m.id, left)
+			}
+			return nil
+		})
+	}
 }
 
 // staysLeaderless checks that no running replica of the first stream leads for that long.
