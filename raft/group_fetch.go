@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"slices"
 
 	"github.com/tidewire/tidewire/storage"
@@ -67,8 +68,43 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	if len(entries) > 0 {
 		return entries, entries[len(entries)-1].Index + 1
 	}
+	if e, left := f.splice(h, from); e != nil {
+		return []storage.Entry{*e}, from + 1
+	} else if left {
+		next = from + 1 // the next entry may have remains too
+	}
 	if f.confirmed = f.confirmed || knownLost; !knownLost {
 		f.unsure, f.settled = f.unsure || !complete || ambiguous, f.settled || settled
 	}
 	return nil, next
+}
+
+// splice puts entry i together from corrupt copies, after all replicas were asked for it. If that fails, it reports
+// whether there are such copies.
+func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool) {
+	all := []storage.Remains{f.group.cfg.Log.Remains(i)}
+	for _, id := range f.answered() {
+		all = append(all, f.answers[id].remains)
+	}
+	for n, remains := range all {
+		e, ok := remains.Splice(all)
+		if ok && e.Index == i && (n == 0 || i <= h.agreed(f.group.committed(), f.answers[f.answered()[n-1]])) {
+			return &e, true
+		}
+		left = left || n > 0 && len(remains) > 0
+	}
+	return nil, left
+}
+
+// FirstRepairable returns the first offset of the corrupt range [from, to) that Repair would bring back, or to.
+func (g *Group) FirstRepairable(ctx context.Context, damage *storage.CorruptError, from, to storage.Offset) storage.Offset {
+	f := &fetcher{survey: g.newSurvey(ctx), limit: unknownIndex}
+	_ = f.fill(damage, func(e storage.Entry) error { // it fails only if ctx ends
+		if e.Records == 0 || e.Base+storage.Offset(e.Records) <= from {
+			return nil
+		}
+		to = min(to, max(from, e.Base))
+		return errEnough
+	})
+	return to
 }

@@ -36,6 +36,7 @@ type surveyResponse struct {
 
 	members  []Member // the newest that it can read
 	snapshot []byte
+	remains  storage.Remains // of the first entry, if that is corrupt
 
 	// Entries that the replica knows to be lost everywhere come alone, and are commands without payload.
 	EntriesResponse
@@ -67,6 +68,7 @@ func (g *Group) surveyHere(req *surveyRequest) (*surveyResponse, error) {
 		return nil, err
 	}
 	if a.EntriesResponse = *entries; len(a.Entries) == 0 && req.from >= b.First {
+		a.remains = g.cfg.Log.Remains(req.from)
 		for i := req.from; i < a.Next && g.logs.lost.has(i); i++ {
 			e, err := g.logs.header(i)
 			if err != nil {

@@ -45,7 +45,7 @@ import (
 //	                                                                First, Committed, Applied, Start, Settled | u8 each:
 //	                                                                Leads, Doubt, Torn, Fresh | Count u32 | Count times
 //	                                                                (Voter u8, Length u8, server) |
-//	                                                                Length u32, snapshot | as entries
+//	                                                                Length u32, snapshot | Length u32, remains | as entries
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -380,6 +380,7 @@ func encodeResponse(response any) []byte {
 			b = append(append(appendBool(b, m.Voter), byte(len(m.Server))), m.Server...)
 		}
 		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(r.snapshot))), r.snapshot...)
+		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(r.remains))), r.remains...)
 		return append(b, encodeResponse(&r.EntriesResponse)...)
 	}
 	panic(fmt.Sprintf("raft: no encoding for %T", response))
@@ -421,7 +422,7 @@ func decodeResponse(kind uint8, b []byte, response any) error {
 		for n := d.u32(); n > 0 && !d.bad; n-- {
 			r.members = append(r.members, Member{Voter: d.bool(), Server: ServerID(d.take(uint64(d.u8())))})
 		}
-		if r.snapshot = d.take(uint64(d.u32())); !d.bad {
+		if r.snapshot, r.remains = d.take(uint64(d.u32())), d.take(uint64(d.u32())); !d.bad {
 			return decodeResponse(kind, d.b, &r.EntriesResponse)
 		}
 	default:

@@ -121,7 +121,7 @@ func TestAnswersArriveAsTheyWere(t *testing.T) {
 
 var sampleSurvey = &surveyResponse{
 	end: position{1, 2}, after: position{3, 4}, first: 5, committed: 6, applied: 7, start: 8, settled: 9, leads: true, torn: true,
-	members: []Member{{Server: "1.1", Voter: true}, {Server: "12.3"}}, snapshot: []byte("state"),
+	members: []Member{{Server: "1.1", Voter: true}, {Server: "12.3"}}, snapshot: []byte("state"), remains: []byte("frame"),
 	EntriesResponse: EntriesResponse{Next: 10, Entries: []byte("entries")},
 }
 

@@ -11,7 +11,10 @@ var ErrReadOnly = errors.New("storage: log is opened for inspection only")
 // Inspect opens the log in dir for reading only, whichever cluster and partition it belongs to. It changes nothing on disk: it cuts no
 // tail, removes no file and writes no index. Recovered returns what recovery would do, and the log ends where it would end after recovery.
 // No process may write to the log meanwhile.
-func Inspect(fsys FS, dir string) (*Log, error) {
+func Inspect(fsys FS, dir string) (*Log, error) { return InspectWith(fsys, dir, false) }
+
+// InspectWith is Inspect for a log that is opened with that Config.KeepCorrupt.
+func InspectWith(fsys FS, dir string, keepCorrupt bool) (*Log, error) {
 	m, err := readManifest(fsys, dir)
 	if err != nil {
 		return nil, fmt.Errorf("storage: inspect %s: %w", dir, err)
@@ -19,7 +22,7 @@ func Inspect(fsys FS, dir string) (*Log, error) {
 	if m.removed {
 		return nil, ErrRemoved
 	}
-	cfg := Config{FS: inspectFS{fsys}, Dir: dir, Cluster: m.cluster, Partition: m.partition, HotBytes: -1, KeepCorrupt: true}
+	cfg := Config{FS: inspectFS{fsys}, Dir: dir, Cluster: m.cluster, Partition: m.partition, HotBytes: -1, KeepCorrupt: keepCorrupt}
 	l := &Log{cfg: cfg.withDefaults(), fs: cfg.FS, dir: dir, failed: &FailedError{Op: "write", Err: ErrReadOnly}}
 	l.hot = hotTail{limit: -1}
 	l.load(&m)

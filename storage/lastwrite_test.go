@@ -15,7 +15,7 @@ func letterEntry(i storage.Index) storage.Entry {
 	return storage.Entry{Index: i, Term: 1, Records: 10, Payload: bytes.Repeat([]byte{'a' + byte(i-1)}, 2000)}
 }
 
-func openLetters(t *testing.T, fsys *crashfs.FS, cfg storage.Config) *storage.Log {
+func openLetters(t testing.TB, fsys *crashfs.FS, cfg storage.Config) *storage.Log {
 	t.Helper()
 	cfg.FS, cfg.Dir = fsys, "log"
 	l, err := storage.Open(cfg)
@@ -27,7 +27,7 @@ func openLetters(t *testing.T, fsys *crashfs.FS, cfg storage.Config) *storage.Lo
 }
 
 // crashedLetters returns the disk after a write of entry "a" and one of "b" and "c". harm gets the payload of a letter.
-func crashedLetters(t *testing.T, checkpoint bool, letter byte, harm func([]byte)) *crashfs.FS {
+func crashedLetters(t testing.TB, checkpoint bool, letter byte, harm func([]byte)) *crashfs.FS {
 	t.Helper()
 	fsys := crashfs.New()
 	l := openLetters(t, fsys, storage.Config{})
@@ -111,4 +111,28 @@ func TestAppendLost(t *testing.T) {
 			t.Errorf("offset 25 is in entry %d: %v", i, err)
 		}
 	}
+}
+
+// remainsOfA returns what is left of entry "a" after the bytes [from, to) of its payload were zeroed.
+func remainsOfA(t testing.TB, from, to int) storage.Remains {
+	return openLetters(t, crashedLetters(t, false, 'a', func(b []byte) { clear(b[from:to]) }), storage.Config{}).Remains(1)
+}
+
+func TestSplice(t *testing.T) {
+	own := remainsOfA(t, 100, 600)
+	if e, ok := own.Splice([]storage.Remains{remainsOfA(t, 900, 901)}); !ok || !bytes.Equal(e.Payload, letterEntry(1).Payload) || e.Records != 10 {
+		t.Errorf("copies that are corrupt in different places: %v, %d records", ok, e.Records)
+	}
+	if _, ok := own.Splice([]storage.Remains{remainsOfA(t, 599, 700), nil}); ok {
+		t.Error("a byte that no copy has was restored")
+	}
+}
+
+func FuzzSplice(f *testing.F) {
+	f.Add([]byte(remainsOfA(f, 1, 2)), []byte(remainsOfA(f, 8, 9)))
+	f.Fuzz(func(t *testing.T, a, b []byte) {
+		if e, ok := storage.Remains(a).Splice([]storage.Remains{b}); ok && !bytes.Equal(e.Payload, letterEntry(1).Payload) {
+			t.Errorf("a wrong payload of %d bytes", len(e.Payload))
+		}
+	})
 }

@@ -3,6 +3,7 @@ package erase
 import (
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/latest"
@@ -18,6 +19,9 @@ type Config struct {
 	Erasures  []Erasure
 	// Room reports whether there is space on the disk to write that many bytes.
 	Room func(bytes int64) bool
+	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too, unless the
+	// stream is compacted. Default: the erasure waits for a repair.
+	Lost func(*storage.CorruptError) bool
 	// Pause is called after each MiB or so that was read or written. It may wait, and its error ends Run.
 	Pause func(bytes int64) error
 }
@@ -95,6 +99,9 @@ func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
 		return err
 	})
 	s.left.Add(-segment.Bytes)
+	if damage, ok := errors.AsType[*storage.CorruptError](err); ok && s.lost(damage) {
+		err = errFound
+	}
 	switch {
 	case errors.Is(err, errFound) && !s.cfg.Room(segment.Bytes):
 		return true, ErrNoRoom
@@ -108,7 +115,19 @@ func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
 
 // rewrite writes a segment again, without the records that must go.
 func (s *Sweep) rewrite(segment storage.SettledSegment) error {
-	_, err := s.cfg.Partition.Rewrite([]storage.SettledSegment{segment},
-		raft.Thinning{All: true, Keep: func(o storage.Offset, r *wire.Record) bool { return !s.match.Match(o, r) }}, s.cfg.Pause)
+	_, err := s.cfg.Partition.Rewrite([]storage.SettledSegment{segment}, raft.Thinning{
+		All:  true,
+		Keep: func(o storage.Offset, r *wire.Record) bool { return !s.match.Match(o, r) },
+		Damaged: func(c *storage.CorruptError, add func(storage.Entry) error) error {
+			if !s.lost(c) {
+				return c
+			}
+			return add(storage.Entry{Base: c.Start, Records: uint32(min(c.End-c.Start, math.MaxUint32))})
+		},
+	}, s.cfg.Pause)
 	return err
+}
+
+func (s *Sweep) lost(c *storage.CorruptError) bool {
+	return s.cfg.Latest == nil && s.cfg.Lost != nil && s.cfg.Lost(c)
 }

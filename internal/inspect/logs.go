@@ -170,7 +170,7 @@ func (s *Logs) Each(f func(dir string, l *storage.Log, err error) error) error {
 }
 
 func (s *Logs) open(dir string) (*storage.Log, error) {
-	l, err := storage.Inspect(s.fs, dir)
+	l, err := storage.InspectWith(s.fs, dir, dir != "catalog")
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, s.lacking(dir)

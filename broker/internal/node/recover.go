@@ -133,7 +133,7 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 }
 
 func (p *RecoveredPartition) inspect(fsys storage.FS) error {
-	log, err := storage.Inspect(fsys, disk.PartitionDir(p.group))
+	log, err := storage.InspectWith(fsys, disk.PartitionDir(p.group), true)
 	if errors.Is(err, storage.ErrRemoved) {
 		return nil
 	}
@@ -182,7 +182,7 @@ func recoverLogs(d *disk.Dir, id base.Identity, me *cluster.Node, plan *Recovery
 		if err != nil {
 			return err
 		}
-		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: true})
+		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: group != cluster.CatalogGroup})
 		if err != nil {
 			return fmt.Errorf("%s: %w", dir, err)
 		}

@@ -46,6 +46,17 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	return end
 }
 
+// lostUpTo is goodCopyFrom for a reader. It also counts entries that a repair can put together from corrupt copies.
+func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) uint64 {
+	if end = p.goodCopyFrom(start, end); end == start || !p.hasCopies() || p.placed().LossOf(start, end) != nil {
+		return end
+	}
+	ctx, cancel := context.WithTimeout(p.replicas.Ctx, goodCopyTime)
+	defer cancel()
+	to := p.Raft.Group().FirstRepairable(ctx, damage, storage.Offset(start), storage.Offset(end))
+	return uint64(p.readableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
+}
+
 // goodCopyForPeer is raft.GroupConfig.GoodCopy.
 func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
 	good := storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))

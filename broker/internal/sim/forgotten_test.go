@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -247,6 +249,63 @@ func TestLastWriteLostEverywhere(t *testing.T) {
 		m.corruptHeader("idle")
 	}
 	w.checkLost(acked, "recent", "idle")
+}
+
+func TestOneEntryCorruptInDifferentPlaces(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	for round, end := range []func(*machine){(*machine).cutPower, (*machine).stop} {
+		w.publishNamed(acked, fmt.Sprintf("%[1]d-part-1,%[1]d-part-2,%[1]d-part-3", round))
+		w.publishMore(w.connect(), "a", 100*round, acked) // then only a reader finds the corruption
+		for _, m := range w.machines {
+			end(m)
+			m.corruptText(fmt.Sprint(round, "-part-", m.id))
+		}
+		w.recoversWith(acked)
+	}
+}
+
+func TestErasurePassesALostRecord(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "first", "doomed secret")
+	must(w.connect().Publish(w.ctx, client.Message{Subject: "a", Key: []byte("ann"), Value: []byte("secret")}))
+	w.publishNamed(acked, "last")
+	for _, m := range w.machines {
+		m.stop()
+		m.corruptText("doomed")
+	}
+	w.checkLost(acked, "doomed secret")
+	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+			Name: "a", Key: []byte("ann"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
+		return err
+	}), "erase")
+	time.Sleep(time.Minute)
+	for _, m := range w.machines {
+		for _, name := range m.disk.Files().Files() {
+			if bytes.Contains(m.disk.Files().ReadFile(name), []byte("secret")) || m.replica(1, 0).Erasures.Unfinished() {
+				t.Fatalf("node %d has not ended the erasure, or %s has the record", m.id, name)
+			}
+		}
+	}
+	w.checkLost(acked, "doomed secret")
+}
+
+// A producer stays connected while one of its acked records is lost.
+func TestProducerContinuesAfterALoss(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	w.publishMore(c, "a", 2, acked)
+	acked["doomed"] = place{0, must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte("doomed")})).Offset}
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.cutPower()
+		m.corruptText("doomed")
+	}
+	w.checkLost(acked, "doomed")
+	w.succeeds("publish", 20*time.Second, publishOne(c, "a"))
 }
 
 // Nobody has read the corrupt records yet.

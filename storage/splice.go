@@ -1,0 +1,113 @@
+package storage
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"slices"
+)
+
+// Remains are the bytes of a corrupt entry, for Splice: the seed of its segment (u32), and its frame.
+type Remains []byte
+
+const seedBytes = 4
+
+// Remains returns what is left of a corrupt entry; nil if it is not corrupt, or if its header cannot be found.
+func (l *Log) Remains(i Index) Remains {
+	_, err := l.Entry(i)
+	damage, corrupt := errors.AsType[*CorruptError](err)
+	l.mu.RLock()
+	if !corrupt || l.checkEntryLocked(i) != nil {
+		l.mu.RUnlock()
+		return nil
+	}
+	s := l.segmentOf(i)
+	end := l.endLocked(s)
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	defer l.reading.Done()
+	if s.hold() != nil {
+		return nil
+	}
+	defer s.release()
+	scan := s.scanner(end)
+	for pos := damage.Position; ; {
+		b, err := scan.bytes(pos, frameBytes)
+		f, bad := decodeFrame(b, s.seed)
+		if err != nil || bad != "" || f.index > i {
+			return nil
+		}
+		if f.index == i {
+			if b, err = scan.bytes(pos, min(f.size(), maxRemains)); err != nil || int64(len(b)) < f.size() {
+				return nil
+			}
+			return append(binary.LittleEndian.AppendUint32(nil, s.seed), b...)
+		}
+		pos += f.size()
+	}
+}
+
+const (
+	maxRemains = 4 << 20
+	// Splice tries each of spliceCopies for each of splicePieces. With 243 attempts, the checksum accepts a wrong one
+	// less than once in ten million entries, and each batch has its own checksum too.
+	spliceCopies = 3
+	splicePieces = 5
+)
+
+// Splice puts an entry together from copies that are corrupt in different places. The result has the header of r, and
+// matches its checksum.
+func (r Remains) Splice(others []Remains) (Entry, bool) {
+	const head = seedBytes + frameBytes
+	if len(r) < head {
+		return Entry{}, false
+	}
+	seed := binary.LittleEndian.Uint32(r)
+	f, bad := decodeFrame(r[seedBytes:], seed)
+	if bad != "" || f.size() != int64(len(r)-seedBytes) {
+		return Entry{}, false
+	}
+	copies := [][]byte{r[head:]}
+	for _, o := range others {
+		if len(o) == len(r) && len(copies) < spliceCopies && !slices.ContainsFunc(copies, func(c []byte) bool { return slices.Equal(c, o[head:]) }) {
+			copies = append(copies, o[head:])
+		}
+	}
+	out := slices.Clone(r)
+	var try func(cuts []int) bool
+	try = func(cuts []int) bool {
+		if len(cuts) == 1 {
+			return f.verify(out[seedBytes:], seed)
+		}
+		return slices.ContainsFunc(copies, func(c []byte) bool {
+			copy(out[head+cuts[0]:], c[cuts[0]:cuts[1]])
+			return try(cuts[1:])
+		})
+	}
+	if !try(cutsBetweenDifferences(copies)) {
+		return Entry{}, false
+	}
+	return f.entry(out[head:][:f.length]), true
+}
+
+// cutsBetweenDifferences returns the edges of the pieces: both ends, and the longest runs in which the copies agree.
+func cutsBetweenDifferences(copies [][]byte) []int {
+	type run struct{ end, length int }
+	var runs []run
+	last := -1
+	for i, b := range copies[0] {
+		if slices.ContainsFunc(copies[1:], func(c []byte) bool { return c[i] != b }) {
+			if last >= 0 && i > last+1 {
+				runs = append(runs, run{i, i - last})
+			}
+			last = i
+		}
+	}
+	slices.SortStableFunc(runs, func(a, b run) int { return cmp.Compare(b.length, a.length) })
+	cuts := []int{0, len(copies[0])}
+	for _, r := range runs[:min(len(runs), splicePieces-1)] {
+		cuts = append(cuts, r.end)
+	}
+	slices.Sort(cuts)
+	return cuts
+}
