@@ -53,6 +53,10 @@ func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
 	return true, unheard
 }
 
+// Undecided reports whether all replicas have answered, and this one still cannot tell what its corrupt entries were.
+// That may last until an operator recovers the group.
+func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Load() }
+
 // lacks reports whether the log may lack entries that this replica has acknowledged.
 func (g *Group) lacks() bool { return endOf(g.cfg.Log).below(g.cfg.Stable.missing()) }
 
@@ -156,7 +160,8 @@ func (s *survey) speaksForGroup() bool {
 
 // doubts is what a replica in doubt knows about the others.
 type doubts struct {
-	unheard atomic.Pointer[[]ServerID] // in the last survey
+	unheard   atomic.Pointer[[]ServerID] // in the last survey
+	undecided atomic.Bool
 
 	mu    sync.Mutex
 	heard map[ServerID]claim

@@ -60,8 +60,10 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 			knownLost = knownLost || next <= agreed+1
 		case from <= agreed:
 			entries = slices.DeleteFunc(list, func(e storage.Entry) bool { return e.Index > agreed })
-		default:
-			ambiguous = ambiguous || h.mayHold(list[0])
+		case f.group.cfg.Log.Remains(from).Resembles(list[0]):
+			entries = list[:1]
+		default: // nobody needs a no-op or a barrier
+			ambiguous, next = ambiguous || h.mayHold(list[0]) && len(list[0].Payload) > 0, from+1
 		}
 		return len(entries) > 0
 	})

@@ -71,6 +71,7 @@ func (g *Group) closeHoles() {
 					damage = nil
 				}
 				closed = closed && err == nil
+				g.doubts.undecided.Store(!closed && len(s.failed) == 0)
 				return err
 			})
 		}

@@ -90,6 +90,17 @@ func (r Remains) Splice(others []Remains) (Entry, bool) {
 	return f.entry(out[head:][:f.length]), true
 }
 
+// Resembles reports whether e has the index, term and shape of r, and its time or payload. For another entry to do so,
+// the corruption must have turned the term into exactly that of e.
+func (r Remains) Resembles(e Entry) bool {
+	if len(r) < seedBytes+frameBytes+len(e.Payload) {
+		return false
+	}
+	f, _ := decodeFrame(r[seedBytes:], 0)
+	return f.index == e.Index && f.term == e.Term && f.kind == e.Type && f.base == e.Base && f.records == e.Records &&
+		int(f.length) == len(e.Payload) && (f.time == e.Time || slices.Equal(r[seedBytes+frameBytes:][:f.length], e.Payload))
+}
+
 // cutsBetweenDifferences returns the edges of the pieces: both ends, and the longest runs in which the copies agree.
 func cutsBetweenDifferences(copies [][]byte) []int {
 	type run struct{ end, length int }

@@ -131,7 +131,7 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 		return !slices.ContainsFunc(all, func(c replica.Candidate) bool { return c.Server == server })
 	}
 	waits := func(c *replica.Candidate) bool {
-		return c.Doubt && (slices.ContainsFunc(slices.Concat(c.Unheard, best.Voters), missing) ||
+		return c.Undecided || c.Doubt && (slices.ContainsFunc(slices.Concat(c.Unheard, best.Voters), missing) ||
 			slices.ContainsFunc(all, func(other replica.Candidate) bool { return other.Index == 0 }))
 	}
 	if best.Doubt && len(best.Voters) == 0 { // its Raft instance is stopped while it fetches entries

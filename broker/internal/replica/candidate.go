@@ -12,14 +12,15 @@ import (
 
 // Candidate is a replica from which a partition could be recovered.
 type Candidate struct {
-	Server   raft.ServerID   `json:"server"`
-	Closed   bool            `json:"closed,omitempty"` // it has a log that is not open, so the rest is not known
-	Led      bool            `json:"led,omitempty"`    // it leads, or follows a leader
-	Doubt    bool            `json:"doubt,omitempty"`  // see raft.Group.Doubt
-	Unheard  []raft.ServerID `json:"unheard,omitempty"`
-	Voters   []raft.ServerID `json:"voters,omitempty"`
-	Learners []raft.ServerID `json:"learners,omitempty"`
-	Damaged  int             `json:"damaged,omitempty"` // known corrupt ranges
+	Server    raft.ServerID   `json:"server"`
+	Closed    bool            `json:"closed,omitempty"` // it has a log that is not open, so the rest is not known
+	Led       bool            `json:"led,omitempty"`    // it leads, or follows a leader
+	Doubt     bool            `json:"doubt,omitempty"`  // see raft.Group.Doubt
+	Undecided bool            `json:"undecided,omitempty"`
+	Unheard   []raft.ServerID `json:"unheard,omitempty"`
+	Voters    []raft.ServerID `json:"voters,omitempty"`
+	Learners  []raft.ServerID `json:"learners,omitempty"`
+	Damaged   int             `json:"damaged,omitempty"` // known corrupt ranges
 
 	// Where its log ends.
 	Term  uint64 `json:"term"`
@@ -48,6 +49,7 @@ func (p *Partition) candidate() Candidate {
 		Term: uint64(b.LastTerm), Index: uint64(b.Last), End: uint64(b.End), Time: p.Raft.LastTime(),
 		Damaged: len(p.Damage.Kept(p.Raft.LocalStart()))}
 	c.Doubt, c.Unheard = g.Doubt()
+	c.Undecided = g.Undecided()
 	for _, m := range g.Members() {
 		if m.Voter {
 			c.Voters = append(c.Voters, m.Server)

@@ -120,6 +120,9 @@ func (r *trial) keepers() map[string][]*machine {
 		}
 		keepers["catalog"] = append(keepers["catalog"], m)
 		for _, st := range state.Living() {
+			if st.Name == "risky" {
+				continue // its operator discards replicas
+			}
 			for _, p := range st.Partitions {
 				if id := uint64(m.id); slices.Contains(p.Wanted(), id) && !slices.Contains(p.Joining, id) {
 					keepers[disk.PartitionDir(p.Group)] = append(keepers[disk.PartitionDir(p.Group)], m)
