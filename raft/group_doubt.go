@@ -2,6 +2,7 @@ package raft
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -56,6 +57,24 @@ func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
 // Undecided reports whether all replicas have answered, and this one still cannot tell what its corrupt entries were.
 // That may last until an operator recovers the group.
 func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Load() }
+
+// NoteVanished tells a stopped replica that its log once had a committed entry beyond its end. The replica is then in
+// doubt. If the log certainly leads up to that entry, the missing ones become a hole, and so keep their offsets.
+func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) error {
+	if missing := stable.missing(); missing != (position{}) && missing.index != unknownIndex {
+		return nil // the replica has truncated the log itself, or is new
+	}
+	if err := stable.NoteTorn(); err != nil {
+		return err
+	}
+	if b := log.Bounds(); b.Last == 0 || b.LastTerm != committed.Term && max(b.CommitHint, newestSnapshot(log)) < b.Last {
+		return nil
+	}
+	if err := log.AppendLost(committed, committed.Index); !errors.Is(err, storage.ErrSequence) {
+		return err
+	}
+	return nil
+}
 
 // lacks reports whether the log may lack entries that this replica has acknowledged.
 func (g *Group) lacks() bool { return endOf(g.cfg.Log).below(g.cfg.Stable.missing()) }

@@ -74,7 +74,9 @@ func (g *Group) surveyHere(req *surveyRequest) (*surveyResponse, error) {
 			if err != nil {
 				return nil, err
 			}
-			a.Entries = appendEntry(a.Entries, e)
+			if a.Entries = appendEntry(a.Entries, e); !isLost(e) { // the first entry, from the configuration
+				a.Next = i + 1
+			}
 		}
 	}
 	if g.cfg.Log.Bounds().Seals != b.Seals { // a truncation seals a segment

@@ -114,13 +114,5 @@ func (d *Dir) readSeen() (storage.Index, error) {
 
 // writeSeen stores the note. It need not be durable: with an older note, the node only notices less.
 func (d *Dir) writeSeen(seen storage.Index) error {
-	f, err := d.Fs.Open(seenMark)
-	if errors.Is(err, fs.ErrNotExist) {
-		f, err = d.Fs.Create(seenMark)
-	}
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt(fmt.Appendf(nil, "%020d\n", seen), 0)
-	return errors.Join(err, f.Close())
+	return d.overwrite(seenMark, fmt.Appendf(nil, "%020d\n", seen))
 }

@@ -163,6 +163,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	if err != nil {
 		return nil, err
 	}
+	if err := rs.checkEnd(p, data, stable, log); err != nil {
+		return nil, errors.Join(err, data.Close())
+	}
 	for _, found := range data.Recovered().Damaged {
 		rs.FoundDamage(p, found)
 	}

@@ -26,6 +26,7 @@ type Replicas struct {
 	MoveRate    *raft.Throttle // of what goes to new replicas
 	Partitions  Set
 	Hooks       Hooks
+	lastRun     sync.Map      // group → disk.Commit, until the replica is opened
 	verifying   sync.Mutex    // one replica is verified at a time
 	damageFound chan struct{} // wakes RepairDamage
 

@@ -83,7 +83,11 @@ func (m *machine) corruptText(text string) {
 }
 
 // corruptHeader corrupts the index of an entry. In the last write, that looks like a torn write.
-func (m *machine) corruptHeader(text string) { m.flip(m.entryWith(text), 16) }
+// The node has not noted its commit either.
+func (m *machine) corruptHeader(text string) {
+	m.flip(m.entryWith(text), 16)
+	m.disk.Files().Delete("partitions.seen")
+}
 
 // corrupt cuts the power of machines, and corrupts entries of their partitions and of their catalog, often the last
 // ones. Each entry keeps one good copy on a disk that stays, so the contract allows no loss.

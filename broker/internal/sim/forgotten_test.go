@@ -233,6 +233,36 @@ func TestLastWriteLostWithADisk(t *testing.T) {
 	w.checkLost(acked, "precious")
 }
 
+// zeroFrom kills the node, and overwrites its log with zeros from the entry with a text on.
+func (m *machine) zeroFrom(text string) {
+	m.kill()
+	f := m.entryWith(text)
+	b := m.disk.Files().ReadFile(f.file)
+	clear(b[f.position:])
+	m.disk.Files().WriteFile(f.file, b)
+}
+
+func TestVanishedEndOfALog(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.machines[2].stop()
+	w.publishNamed(acked, "first", "second")
+	time.Sleep(time.Second)
+	w.machines[0].kill()
+	w.machines[1].zeroFrom("first")
+	w.machines[1].start()
+	w.machines[2].start()
+	w.staysLeaderless(time.Minute)
+	w.recoversWith(acked)
+
+	w.publishNamed(acked, "third", "fourth")
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.zeroFrom("third")
+	}
+	w.checkLost(acked, "third", "fourth")
+}
+
 func TestLastWriteLostEverywhere(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
@@ -439,7 +469,7 @@ func TestNewReplicaRefusesARemovedLeader(t *testing.T) {
 
 // Any entries are corrupt, on any nodes. Exactly the records without a good copy are lost.
 func TestAnyCorruption(t *testing.T) {
-	w, acked, lost := newCluster(t, 3), ledger{}, ledger{}
+	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	for range 3 {
 		for range 1 + rand.N(3) { // the logs get several terms and different lengths
@@ -453,7 +483,7 @@ func TestAnyCorruption(t *testing.T) {
 		for _, m := range w.machines {
 			pick((*machine).stop, (*machine).cutPower, (*machine).cutPower)(m)
 		}
-		good, share := ledger{}, pick(0.1, 0.3, 0.6)
+		good, lost, share := ledger{}, ledger{}, pick(0.1, 0.3, 0.6)
 		for _, m := range w.machines {
 			m.corruptShare(share)
 			m.addGoodCopies(good, acked)
