@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/tidewire/tidewire/raft"
@@ -13,7 +12,9 @@ import (
 //
 // ReadCatalog also applies commands that may not be committed. In a catalog with one node, every written command is committed.
 // Errors unwrap to ErrCatalog, or come from the log.
-func ReadCatalog(log *storage.Log) (*State, error) {
+func ReadCatalog(log *storage.Log) (*State, error) { return readCatalog(log, log.Bounds().Last) }
+
+func readCatalog(log *storage.Log, last storage.Index) (*State, error) {
 	m := newMachine(nil, func(error) {})
 	next := log.Bounds().First
 	if snaps := log.Snapshots(); len(snaps) > 0 {
@@ -31,11 +32,8 @@ func ReadCatalog(log *storage.Log) (*State, error) {
 		}
 		next = max(next, newest+1)
 	}
-	for ; next <= log.Bounds().Last; next++ {
+	for ; next <= last; next++ {
 		e, err := log.Entry(next)
-		if errors.Is(err, storage.ErrCorrupt) && next > log.Bounds().CommitHint && len(m.current.Nodes) > 1 {
-			break // a torn write that waits for the other nodes; Recover removes it
-		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: index %d: %w", ErrCatalog, next, err)
 		}

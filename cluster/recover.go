@@ -26,19 +26,31 @@ func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint6
 	if err != nil {
 		return err
 	}
-	bounds := log.Bounds()
-	from := max(bounds.CommitHint+1, bounds.First)
-	for _, s := range log.Snapshots() {
-		from = max(from, s.Index+1)
-	}
-	err = log.Scan(from, bounds.Last, func(storage.Entry) error { return nil })
-	if torn, ok := errors.AsType[*storage.CorruptError](err); ok { // see ReadCatalog
-		err = log.TruncateSuffix(max(torn.FirstIndex, from))
-	}
-	if err != nil {
+	if err := log.TruncateSuffix(lastUsable(log) + 1); err != nil {
 		return err
 	}
 	return raft.RecoverWith(log, stable, survivor.Server(), b)
+}
+
+// ReadRecoverable returns the catalog from which Recover continues, and how many entries it drops: those from the first
+// corrupt one on, because each command builds on the earlier ones. It returns the errors of ReadCatalog.
+func ReadRecoverable(log *storage.Log) (state *State, dropped uint64, err error) {
+	last := lastUsable(log)
+	state, err = readCatalog(log, last)
+	return state, uint64(log.Bounds().Last - last), err
+}
+
+// lastUsable returns the last entry before corruption that no snapshot covers.
+func lastUsable(log *storage.Log) storage.Index {
+	b := log.Bounds()
+	for _, s := range log.Snapshots() {
+		b.First = max(b.First, s.Index+1)
+	}
+	err := log.Scan(b.First, b.Last, func(storage.Entry) error { return nil })
+	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
+		return max(damage.FirstIndex, b.First) - 1
+	}
+	return b.Last
 }
 
 // incarnationStep separates the incarnations before a recovery from those after it. The survivor may have missed that nodes joined or were

@@ -22,6 +22,7 @@ type recoveryJSON struct {
 	Recovered  bool                     `json:"recovered" doc:"the data directory was changed; false with --dry-run"`
 	Lost       []lostNodeJSON           `json:"lost_nodes" doc:"nodes whose data the cluster refuses from now on"`
 	Partitions []recoveredPartitionJSON `json:"partitions" doc:"all partitions that the node knows of"`
+	Dropped    uint64                   `json:"dropped_catalog_entries" doc:"entries of the catalog that are lost, from the first corrupt one on"`
 }
 
 type lostNodeJSON struct {
@@ -118,7 +119,7 @@ DIR is the data directory. --data names it too.`,
 }
 
 func toRecoveryJSON(r *broker.Recovery) recoveryJSON {
-	out := recoveryJSON{Cluster: r.Cluster, Node: r.Node, Partitions: []recoveredPartitionJSON{}}
+	out := recoveryJSON{Cluster: r.Cluster, Node: r.Node, Dropped: r.Dropped, Partitions: []recoveredPartitionJSON{}}
 	for _, n := range r.Lost {
 		out.Lost = append(out.Lost, lostNodeJSON{n.ID, n.Address})
 	}
@@ -168,5 +169,8 @@ func (a *app) printRecovery(r *recoveryJSON) {
 		rows = append(rows, []string{p.Stream, strconv.Itoa(int(p.Partition)), last, missing})
 	}
 	a.headed(rows)
+	if r.Dropped > 0 {
+		fmt.Fprintf(a.out, "\nTHE CATALOG IS CORRUPT: its last entries (%d) are dropped, with their streams and ACLs. Another node may have more.\n", r.Dropped)
+	}
 	fmt.Fprint(a.out, "\nChanges that this node has missed are gone too: new streams, settings, rules, revoked tokens, erasures, positions of consumers.\n")
 }

@@ -99,6 +99,11 @@ func (dk *Disk) NoteOlderCatalog() string {
 	return "older than the data: no retention and no purges until " + olderMark + " is removed from its directory"
 }
 
+// MarkCatalogOlder notes that the catalog is about to lose its end, with the consent of an operator.
+func (d *Dir) MarkCatalogOlder() error {
+	return errors.Join(d.Replace(olderMark, nil), d.Replace(seenMark, fmt.Appendf(nil, "%020d\n", 0)))
+}
+
 // readSeen reads seenMark; 0 if nothing was noted.
 func (d *Dir) readSeen() (storage.Index, error) {
 	b, err := readAll(d.Fs, seenMark)

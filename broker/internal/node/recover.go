@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,6 +33,8 @@ type Recovery struct {
 	Node       uint64          // the survivor
 	Lost       []*cluster.Node // all other nodes, by id
 	Partitions []RecoveredPartition
+	// Dropped counts the entries of the catalog from the first corrupt one on. Their changes are lost.
+	Dropped uint64
 }
 
 // RecoveredPartition is what the survivor has of a partition.
@@ -96,18 +99,21 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 		return nil, nil, fmt.Errorf("catalog: %w", err)
 	}
 	defer log.Close() // nothing was written
-	state, err := cluster.ReadCatalog(log)
+	state, dropped, err := cluster.ReadRecoverable(log)
 	if err != nil {
 		return nil, nil, err
 	}
 	switch me = state.Nodes[id.Node]; {
+	case dropped > 0 && (len(state.Nodes) < 2 || me == nil):
+		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
+			Reason: "its catalog is corrupt before it names the nodes: name the directory of another node, or restore a backup"}
 	case len(state.Nodes) < 2 && (me != nil || id.Node == 1):
 		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: "its cluster has no other node, so it needs no recovery: start the node"}
 	case me == nil || me.Incarnation != id.Incarnation:
 		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node"}
 	}
-	plan = &Recovery{Cluster: id.ClusterHex, Node: id.Node}
+	plan = &Recovery{Cluster: id.ClusterHex, Node: id.Node, Dropped: dropped}
 	for _, node := range slices.Sorted(maps.Keys(state.Nodes)) {
 		if node != id.Node {
 			plan.Lost = append(plan.Lost, state.Nodes[node])
@@ -204,6 +210,21 @@ func recoverLogs(d *disk.Dir, id base.Identity, me *cluster.Node, plan *Recovery
 	}
 	if err := all.Wait(); err != nil {
 		return err
+	}
+	if plan.Dropped > 0 {
+		if err := d.MarkCatalogOlder(); err != nil {
+			return err
+		}
+	}
+	names, err := d.Fs.List("partitions")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, name := range names { // a log that the catalog does not know keeps its number
+		group, err := strconv.ParseUint(name, 10, 47)
+		if err == nil && !slices.ContainsFunc(plan.Partitions, func(p RecoveredPartition) bool { return p.group == group }) {
+			held = append(held, group)
+		}
 	}
 	return change("catalog", cluster.CatalogGroup, catalogVotes.Group, func(log *storage.Log, stable *raft.Stable) error {
 		return cluster.Recover(log, stable, me, held)
