@@ -288,7 +288,12 @@ func (v *server) notStarted(err error) error {
 
 // refusedAdvice says what to do if the node refused its data directory because of err.
 func (v *server) refusedAdvice(err error) string {
+	const replace = "In a cluster whose other nodes are intact, start the node with an empty directory and --replace with its number. " +
+		"Do not put back older files there: that can lose acknowledged records. "
+	verify := "`tidewire log verify " + v.data + "` lists the damage; copy the directory before you change anything. "
 	switch {
+	case errors.Is(err, broker.ErrDataDir) && broker.ErrorID(err) == explain.DataDirDamaged:
+		return "follow that advice, if there is any. Otherwise " + verify + replace + "On a standalone node, put it back from a copy"
 	case errors.Is(err, broker.ErrDataDir):
 		return "follow that advice, or name another directory; `tidewire log verify " + v.data + "` checks the directory of a stopped node"
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
@@ -304,10 +309,10 @@ func (v *server) refusedAdvice(err error) string {
 	case errors.Is(err, storage.ErrForeign):
 		return "restore the right file: " + v.data + " contains a file of another node or partition"
 	case errors.Is(err, raft.ErrStable), errors.Is(err, raft.ErrLogLost):
-		return "restore the whole directory from one copy: its logs do not match its votes (stable.db, catalog.db); `tidewire log verify " +
-			v.data + "` checks it"
+		return verify + replace + "On a standalone node, restore the whole directory from one copy: " +
+			"its logs do not match its votes (stable.db, catalog.db)"
 	}
-	return "`tidewire log verify " + v.data + "` lists the damage. The node has changed nothing; copy the directory before you change anything"
+	return verify + replace + "On a standalone node, restore from a copy, as `tidewire explain " + broker.ErrorID(err).String() + "` says"
 }
 
 // nodeCode returns the exit code for an error that stopped a node or kept it from starting.

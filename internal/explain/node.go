@@ -45,9 +45,9 @@ var nodeEntries = []Entry{
 			"Nothing is damaged, and this version changed nothing.",
 		"Run the version that wrote it."},
 	{DataDirDamaged, "the data directory is damaged",
-		"A file that the node needs is missing, has a wrong checksum or does not fit the other files. The node changed nothing.",
+		"A file that the node needs is missing, has a wrong checksum or does not fit the other files. The node left that file as it is.",
 		"Copy the data directory to a safe place, then run `tidewire log verify DIR`, which names the damaged files. " +
-			"You can restore a single sealed segment from a copy of the same node. " +
+			replaceInCluster + "On a standalone node, you can restore a single sealed segment from a copy of the same node. " +
 			"That is a .seg file that has an .idx file with the same number beside it, both here and in the copy. " +
 			"Never restore single manifests, snapshots or votes. In all other cases restore the whole directory. " +
 			"It then lacks the records that were stored after the copy was made."},
@@ -65,7 +65,7 @@ var nodeEntries = []Entry{
 			"That file may have the last acknowledged records. The node changed nothing.",
 		"Check the disk (dmesg, SMART), its cable and its volume, then start the node again. " +
 			"If the file stays unreadable, copy the data directory to a safe place. " +
-			"Then replace the file with a copy that has zeros in place of the unreadable parts, as ddrescue makes it. " +
+			replaceInCluster + "On a standalone node, replace the file with a copy that has zeros in place of the unreadable parts, as ddrescue makes it. " +
 			"The acknowledged records in those parts are then lost, and the node serves all others. " +
 			"If the file is in catalog/, restore that directory from a copy instead."},
 	{AddressInUse, "the address is in use",
@@ -128,7 +128,8 @@ var nodeEntries = []Entry{
 		"Mount the directory or put it back, then start the node again."},
 	{CatalogUnreadable, "the catalog cannot be read",
 		"The catalog says which streams exist. Its log is damaged or cannot be decoded. The node changed and deleted nothing.",
-		"Copy the data directory to a safe place, then restore its directory catalog/ from a copy of the same node. " +
+		"Copy the data directory to a safe place. " + replaceInCluster +
+			"On a standalone node, restore its directory catalog/ from a copy of the same node. " +
 			"With an older catalog/, the node does not know the streams that were created after the copy was made, and leaves their files " +
 			"alone. All other streams have the settings that they had then. " +
 			"So retention deletes no records, and deleted streams are not purged, until you have checked the streams and removed the file " +
@@ -146,3 +147,6 @@ var nodeEntries = []Entry{
 		"A second signal arrived while the node was waiting for its clients to finish. No acknowledged record is lost.",
 		"Start the node again. It recovers by itself. To let clients finish, send one signal and wait."},
 }
+
+const replaceInCluster = "In a cluster whose other nodes are intact, start the node with an empty directory and --replace with its number. " +
+	"Do not put back older files there: that can lose acknowledged records. "

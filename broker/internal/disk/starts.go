@@ -70,7 +70,7 @@ func (d *Dir) readHistory() (history, error) {
 	}
 	h, err := decodeHistory(b)
 	if err != nil {
-		return h, &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: StartsFile + " does not hold a number: put it back from a copy"}
+		return h, &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: StartsFile + " does not hold a number"}
 	}
 	return h, nil
 }
