@@ -169,6 +169,7 @@ type creator struct {
 type earlier struct {
 	stream *Stream
 	began  time.Time
+	id     string
 }
 
 // earlier finds each stream in the last backup that has it. Only a few backups are looked at, in case that each had other streams.
@@ -201,7 +202,7 @@ func (b *creator) earlier(ctx context.Context) error {
 				continue
 			}
 			if at := slices.IndexFunc(m.Streams, func(s Stream) bool { return s.ID == want }); at >= 0 {
-				b.before[want] = &earlier{&m.Streams[at], m.Began}
+				b.before[want] = &earlier{&m.Streams[at], m.Began, m.ID}
 			} else {
 				missing = true
 			}
@@ -279,7 +280,7 @@ func (j *job) reuse(ctx context.Context) error {
 	if n := len(chunks); n > 0 {
 		j.from = max(p.Start, chunks[n-1].End)
 	}
-	return nil
+	return j.reviewLosses(ctx)
 }
 
 // leftOver adds chunks that follow, and that a backup has left which did not end. It ignores those up to covered, where
@@ -453,8 +454,7 @@ func (j *job) read(ctx context.Context) error {
 				continue
 			case wire.CodeDataLoss:
 				if at < p.End {
-					p.Lost = append(p.Lost, missing)
-					j.Note(fmt.Sprintf("%s: offsets %d to %d are damaged, and no good copy exists: the backup lacks them", j.where(), at, missing.End-1))
+					j.addLoss(missing)
 				}
 				at = e.Value
 				continue

@@ -69,7 +69,17 @@ func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) e
 	if length := end - min(start, end); length < recoveryStep/2 || length > longest || c.State().AllRead(FormatKnownLosses) != nil {
 		return nil
 	}
-	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource}}})
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource, Dismissed: true}}})
+	return err
+}
+
+// ReportCopiedGap ends the dismissal of the gap of NoteCopiedGap that has an offset, if there is one. It returns the
+// errors of NoteCorruption.
+func (c *Catalog) ReportCopiedGap(ctx context.Context, group, offset uint64) error {
+	if c.State().AllRead(FormatKnownLosses) != nil {
+		return nil
+	}
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: offset, End: offset + 1, Cause: LostAtSource}}})
 	return err
 }
 
@@ -101,6 +111,11 @@ func noteLoss(s *State, cmd *command) (*State, error) {
 	return s.editPartition(cmd.Group, func(_ *Stream, p *Partition) error {
 		for _, l := range cmd.Losses {
 			switch {
+			case l.Cause == LostAtSource && !l.Dismissed:
+				p.Losses = slices.Clone(p.Losses)
+				if gap := p.LossOf(l.Start, l.End); gap != nil && gap.Cause == LostAtSource && l.Start < l.End {
+					gap.Dismissed = false
+				}
 			case l.Start >= l.End || p.LossOf(l.Start, l.End) != nil:
 			case l.Cause == LostAtSource:
 				if len(p.Losses) < maxLosses {

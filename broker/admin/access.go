@@ -40,13 +40,14 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.BackupService/ForgetCopy":      auth.EraseRecords,
 
 	// The methods also ask for the right to read what the consumer reads.
-	"/tidewire.admin.v1.ConsumerService/ListConsumers":   auth.Describe,
-	"/tidewire.admin.v1.ConsumerService/GetConsumer":     auth.Describe,
-	"/tidewire.admin.v1.ConsumerService/SeekConsumer":    auth.ChangeConsumer,
-	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":  auth.ChangeConsumer,
-	"/tidewire.admin.v1.ConsumerService/RedriveConsumer": auth.ChangeConsumer,
-	"/tidewire.admin.v1.QueueService/RejectRecord":       auth.ChangeConsumer,
-	"/tidewire.admin.v1.QueueService/CheckQueue":         auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/ListConsumers":        auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/GetConsumer":          auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/SeekConsumer":         auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":       auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/DeleteStreamConsumer": auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/RedriveConsumer":      auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/RejectRecord":            auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/CheckQueue":              auth.Describe,
 
 	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
 	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see

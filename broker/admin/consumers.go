@@ -568,3 +568,24 @@ func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRe
 	}
 	return new(adminv1.DeleteConsumerResponse), nil
 }
+
+// DeleteStreamConsumer implements adminv1.ConsumerServiceServer. It is a method of its own, because an older node would
+// ignore a new field of DeleteConsumer, and remove the consumer from all streams.
+func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStreamConsumerRequest) (*adminv1.DeleteStreamConsumerResponse, error) {
+	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
+	if err != nil {
+		return nil, err
+	}
+	found = slices.DeleteFunc(found, func(c ConsumerState) bool { return c.Stream.Name != r.Stream })
+	if len(found) == 0 {
+		return nil, badField("stream", "no partition of this stream that answers has the consumer")
+	}
+	silent = slices.DeleteFunc(silent, func(p SilentPartition) bool { return p.Stream.Name != r.Stream })
+	if err := s.allAnswer(ctx, found, silent); err != nil {
+		return nil, err
+	}
+	if _, err := changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true}, found); err != nil {
+		return nil, err
+	}
+	return new(adminv1.DeleteStreamConsumerResponse), nil
+}

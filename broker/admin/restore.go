@@ -16,6 +16,7 @@ type Restore struct {
 	Runs      []byte `json:"runs"`
 	End       uint64 `json:"end,omitempty"`
 	Start     uint64 `json:"start,omitempty"`
+	Lost      uint64 `json:"lost,omitempty"`
 }
 
 // RestoreRecords implements adminv1.StreamServiceServer.
@@ -26,7 +27,7 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 	case r.Id == 0:
 		return nil, badField("id", "is missing")
 	}
-	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset})
+	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset, Lost: r.LostOffset})
 	if err != nil {
 		return nil, err
 	}

@@ -19,8 +19,8 @@ type Config struct {
 	Erasures  []Erasure
 	// Room reports whether there is space on the disk to write that many bytes.
 	Room func(bytes int64) bool
-	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too, unless the
-	// stream is compacted. Default: the erasure waits for a repair.
+	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too.
+	// Default: the erasure waits for a repair.
 	Lost func(*storage.CorruptError) bool
 	// Pause is called after each MiB or so that was read or written. It may wait, and its error ends Run.
 	Pause func(bytes int64) error
@@ -61,7 +61,7 @@ func (s *Sweep) Run() error {
 	}
 	s.left.Store(left)
 	if s.cfg.Latest != nil {
-		return s.cfg.Latest.Erase(latest.Erasing{Below: s.Below(), Has: s.has, Match: s.match.Match})
+		return s.cfg.Latest.Erase(latest.Erasing{Below: s.Below(), Has: s.has, Match: s.match.Match, Lost: s.lost})
 	}
 	for _, segment := range all {
 		has, err := s.has(segment)
@@ -129,5 +129,5 @@ func (s *Sweep) rewrite(segment storage.SettledSegment) error {
 }
 
 func (s *Sweep) lost(c *storage.CorruptError) bool {
-	return s.cfg.Latest == nil && s.cfg.Lost != nil && s.cfg.Lost(c)
+	return s.cfg.Lost != nil && s.cfg.Lost(c)
 }

@@ -13,6 +13,9 @@ type Erasing struct {
 	Has func(storage.SettledSegment) (bool, error)
 	// Match reports whether a record goes. The record is valid only until Match returns.
 	Match func(storage.Offset, *wire.Record) bool
+	// Lost reports whether no replica has a good copy of corrupt records. Their bytes go too, and their offsets still
+	// read as corrupt. Default: corruption is an error.
+	Lost func(*storage.CorruptError) bool
 }
 
 // Erase removes records, whether they are the newest of their key or not. It also removes all records below e.Below that need not stay.
@@ -43,4 +46,24 @@ func (e *Erasing) choose(parts []part) error {
 		p.chosen = p.chosen || has || p.dead() > 0
 	}
 	return nil
+}
+
+// copyHints adds the hints of corrupt records in one of the segments to noted. It returns false if there are none.
+func (k *Keeper) copyHints(noted *hints, segments []storage.SettledSegment, damage *storage.CorruptError) bool {
+	for _, s := range segments {
+		if !s.Compacted || damage.Start < s.Base || damage.Start >= s.End {
+			continue
+		}
+		b, err := k.part.Log().Hints(s.ID)
+		if err != nil {
+			return false
+		}
+		_, err = readHints(b, s.Base, s.End, func(key digest, p place) {
+			if p.offset() >= damage.Start && p.offset() < damage.End {
+				noted.add(key, p)
+			}
+		})
+		return err == nil
+	}
+	return false
 }

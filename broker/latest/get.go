@@ -68,6 +68,9 @@ func (k *Keeper) doubt(dir *directory, places []place, n int) error {
 	if damage := k.hiding(dir, oldestOf(places, 1)); damage != nil {
 		return damage
 	}
+	if err := k.cfg.Missing(oldestOf(places, 1)); err != nil {
+		return err
+	}
 	return k.repairable(dir, oldestOf(places, min(n, dir.kept())))
 }
 
@@ -117,7 +120,7 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 		return nil, false
 	}
 	places, ok := dir.tryGet(digestOf(key, []byte(subject)))
-	if !ok || k.hiding(dir, oldestOf(places, n)) != nil {
+	if !ok || k.hiding(dir, oldestOf(places, n)) != nil || k.cfg.Missing(oldestOf(places, 1)) != nil {
 		return nil, false
 	}
 	now := k.cfg.Now()

@@ -42,6 +42,9 @@ type Config struct {
 	Damaged func(*storage.CorruptError) (wait bool)
 	// Lost reports whether no replica has any of some damaged records. It may block. Default: none has.
 	Lost func(*storage.CorruptError) bool
+	// Missing returns an error if the log may lack records from an offset on, without being damaged there. Get returns it
+	// for keys that have no later record. It must not block. Default: the log lacks none.
+	Missing func(from storage.Offset) error
 }
 
 // MaxKeep is the largest number of records of a key that a Keeper keeps.
@@ -65,6 +68,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Damaged == nil {
 		c.Damaged = func(*storage.CorruptError) bool { return false }
+	}
+	if c.Missing == nil {
+		c.Missing = func(storage.Offset) error { return nil }
 	}
 	if c.Lost == nil {
 		c.Lost = func(*storage.CorruptError) bool { return true }

@@ -314,12 +314,23 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 			case s == goes, p.offset() < k.part.LogStart():
 				return true
 			case s == stays:
-				return p.offset() < lost.erased && !p.deletion()
+				return lost.mayBeErased(p.offset()) && !p.deletion()
 			}
 			return before != nil && !before[key]
 		}
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
 			return lost.fetch(damage, add, mayGo)
+		}
+	}
+	allKeys := true // hints that lack the keys of lost records would bring their older values back
+	if erase != nil && erase.Lost != nil {
+		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
+			if !erase.Lost(damage) {
+				return damage
+			}
+			allKeys = allKeys && k.copyHints(&noted, segments, damage)
+			after.damaged, before = true, nil
+			return add(storage.Entry{Base: damage.Start, Records: uint32(min(damage.End-damage.Start, math.MaxUint32))})
 		}
 	}
 	left, err := k.part.Rewrite(segments, how, k.cfg.Pause)
@@ -348,6 +359,12 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 	}
 	k.contents[after.ID] = content{left, after.stuck}
 	k.mu.Unlock()
+	if after.damaged {
+		k.damaged[after.ID] = true
+	}
+	if !allKeys {
+		return after, nil
+	}
 	if err := k.part.Log().SaveHints(after.ID, noted.encode(content{left, after.stuck})); err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
 		return after, fmt.Errorf("latest: saving the hints of a segment: %w", err)
 	}

@@ -101,6 +101,7 @@ type lostRecords struct {
 	keeper  *Keeper
 	segment storage.SettledSegment
 	erased  storage.Offset
+	nowhere []storage.Entry               // those of which no replica has a good copy
 	wanted  map[storage.Offset]lostRecord // nil outside damaged ranges
 }
 
@@ -110,6 +111,12 @@ type lostRecord struct {
 }
 
 func (l *lostRecords) fetching() bool { return l != nil && l.wanted != nil }
+
+// mayBeErased reports whether the other replica may lack a record because it has removed it.
+func (l *lostRecords) mayBeErased(o storage.Offset) bool {
+	has := func(e storage.Entry) bool { return e.Base <= o && o < e.Base+storage.Offset(e.Records) }
+	return o < l.erased && !slices.ContainsFunc(l.nowhere, has)
+}
 
 // take reports whether the record was in the damaged range, and notes that it is back.
 func (l *lostRecords) take(o storage.Offset, key digest) bool {
@@ -143,7 +150,11 @@ func (l *lostRecords) fetch(damage *storage.CorruptError, add func(storage.Entry
 	if err != nil {
 		return err
 	}
-	for _, e := range slices.DeleteFunc(entries, storage.Entry.Lost) {
+	for _, e := range entries {
+		if e.Lost() {
+			l.nowhere = append(l.nowhere, e)
+			continue
+		}
 		if err := add(e); err != nil {
 			return err
 		}

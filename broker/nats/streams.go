@@ -298,7 +298,7 @@ func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 		return nil, err
 	}
 	p := has.Partitions[0]
-	state := jsapi.StreamState{Messages: p.HighWatermark - p.LogStart, Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: q.server.countConsumers(ctx, st)}
+	state := jsapi.StreamState{Messages: st.Partitions[0].Span(p.LogStart, p.HighWatermark), Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: q.server.countConsumers(ctx, st)}
 	if p.HighWatermark > 0 {
 		state.FirstSeq = sequence(p.LogStart)
 	}

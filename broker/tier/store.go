@@ -3,6 +3,7 @@ package tier
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -22,6 +23,11 @@ const chunkBytes = 32 << 20
 //
 // Errors: those of storage.Reader.Next, such as *storage.CorruptError.
 func Make(log *storage.Log, first, to storage.Offset, now time.Time) (Chunk, []byte, error) {
+	return MakeAround(log, first, to, now, func(c *storage.CorruptError) error { return c })
+}
+
+// MakeAround is Make, but leaves out the corrupt records for which damaged returns nil.
+func MakeAround(log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error) (Chunk, []byte, error) {
 	var out bytes.Buffer
 	var w *archive.Writer
 	add := func(e storage.Entry, _ uint32) error {
@@ -32,6 +38,10 @@ func Make(log *storage.Log, first, to storage.Offset, now time.Time) (Chunk, []b
 	defer reader.Close()
 	for reader.Position() < to && (w == nil || w.Size() < chunkBytes) {
 		entries, err := reader.Next(to, archive.BlockBytes)
+		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > reader.Position() {
+			err = damaged(c)
+			reader.Seek(min(c.End, to))
+		}
 		if err != nil {
 			return Chunk{}, nil, err
 		}

@@ -54,7 +54,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if cfg.start.From == wire.FromLast {
 		// The batch with the last record may begin before that record, so
 		// the client needs the record's offset to leave out the others.
-		if m.Start, err = c.lastOf(ctx, stream, partition, cfg.start.Value); err != nil {
+		if m.Start, err = c.lastOf(ctx, stream, partition, cfg.filter, cfg.start.Value); err != nil {
 			return nil, err
 		}
 	}
@@ -226,21 +226,31 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 	return p, nil
 }
 
-// lastOf returns where the last n records begin.
-func (c *Client) lastOf(ctx context.Context, stream string, partition uint32, n uint64) (wire.Start, error) {
-	s, err := c.Stream(ctx, stream)
+// A recovery that may have lost records skips to a multiple of recoveryStep.
+const recoveryStep = 1_000_000_000_000
+
+// lastOf returns where the last n records begin. Only across skipped offsets does it have to read them.
+func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filter string, n uint64) (wire.Start, error) {
+	s, err := c.Stream(ctx, name)
 	if err != nil {
 		return wire.Start{}, err
 	}
 	if int64(partition) >= int64(len(s.Partitions)) {
 		return wire.Start{}, &Error{
 			Code:    wire.CodeUnknownPart,
-			Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", stream, len(s.Partitions), partition),
+			Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", name, len(s.Partitions), partition),
 			Value:   uint64(len(s.Partitions)),
 		}
 	}
 	p := s.Partitions[partition]
-	return wire.Start{From: wire.FromOffset, Value: p.HighWatermark - min(n, p.HighWatermark-p.LogStart)}, nil
+	from := p.HighWatermark - min(n, p.HighWatermark-p.LogStart)
+	if from/recoveryStep < p.HighWatermark/recoveryStep {
+		var st *stream
+		if st, err = c.streamByName(ctx, name); err == nil {
+			from, err = c.lastMatching(ctx, st, partition, filter, n, p.LogStart, p.HighWatermark)
+		}
+	}
+	return wire.Start{From: wire.FromOffset, Value: from}, err
 }
 
 // decode returns the records of a part from an offset on.

@@ -276,6 +276,9 @@ func (kv *KV) check(ctx context.Context, key string) error {
 		}
 	}
 	_, _, err := kv.last(ctx, key, 1)
+	if errors.Is(err, ErrDataLoss) { // it is a bucket, and a put makes the key usable again
+		return nil
+	}
 	return err
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -182,14 +183,14 @@ func (c *Client) noneMatch(ctx context.Context, st *stream, partition uint32, fi
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code == wire.CodeDataLoss && e.Value >= to
 	}
-	m := matcher{filter: filter}
+	m := matcher{filter: cmp.Or(filter, ">")}
 	return err == nil && got.Next >= to && m.part(got, from, to) == nil && len(m.found) == 0
 }
 
 // matching returns the offsets in [from, to) of the records that match filter. It also returns where the log starts:
 // at start, or higher if retention has removed records meanwhile. The partition must have all records below end.
 func (c *Client) matching(ctx context.Context, st *stream, partition uint32, filter string, from, to, start, end uint64) (found []uint64, first uint64, err error) {
-	m := matcher{filter: filter}
+	m := matcher{filter: cmp.Or(filter, ">")}
 	for from < to {
 		got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
 			MaxBytes: wire.MaxBatch, Read: wire.ReadMinOffset, MinOffset: end - 1, Filter: filter}) // a replica may be behind

@@ -42,7 +42,8 @@ type Partition struct {
 	Bytes         uint64 // disk space on the node that answered; each replica uses about as much
 }
 
-// Records returns the number of records in the stream.
+// Records returns the number of offsets between the starts and ends of the partitions. That is the number of records,
+// unless compaction or an erasure has removed some, or a recovery has skipped offsets.
 func (s *Stream) Records() uint64 {
 	var n uint64
 	for _, p := range s.Partitions {

@@ -293,6 +293,7 @@ type verifiedJSON struct {
 	OK     bool           `json:"ok" doc:"all parts are there and unchanged"`
 	Bytes  int64          `json:"bytes" doc:"size of the parts"`
 	Faults []backup.Fault `json:"faults" doc:"parts that are missing or were changed"`
+	Notes  []string       `json:"notes,omitempty" doc:"records that the cluster had lost before the backup"`
 }
 
 func (a *app) backupVerifyCommand() *cobra.Command {
@@ -328,6 +329,7 @@ parts by stream, partition and offsets.`,
 				return backupProblem("the backup could not be checked to the end", err)
 			}
 			out := verifiedJSON{ID: m.ID, OK: len(faults) == 0, Bytes: of.Bytes, Faults: append([]backup.Fault{}, faults...)}
+			noteLosses(m.Streams, a.noter(&out.Notes))
 			err = v.print(out, func() {
 				for i := range faults {
 					fmt.Fprintln(a.out, a.bad("damaged:"), faults[i].Error())

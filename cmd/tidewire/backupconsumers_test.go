@@ -134,8 +134,16 @@ func TestRestoreBringsConsumersBack(t *testing.T) {
 	to.says("backup restore "+store+" --stream jobs --as bare.jobs --no-consumers", ": 5 records\n")
 	to.pubs("jobs.new", "later")
 	to.pubs("copy.new", "later")
-	to.works("jobs.>", "open later")
 	to.works("copy.>", "open later")
+	for _, wrong := range []string{"", "orders", "unknown"} {
+		if r := to.run("consumer", "rm", "workers", "--yes", "--stream", wrong); r.code == 0 {
+			t.Errorf("--stream %q: %+v", wrong, r)
+		}
+	}
+	to.says("consumer rm workers --stream copy --yes", "removed from stream copy")
+	to.works("jobs.>", "open later")
+	to.says("backup restore " + store + " --stream jobs --as more.jobs")
+	to.says("consumer rm workers --yes", "from the streams jobs, more.jobs\n")
 	to.says("sub *.new --as audit --count 2", "later\nlater\n")
 }
 

@@ -181,6 +181,7 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	if err != nil {
 		return out, err
 	}
+	noteLosses(streams, tell)
 	var done backup.Progress
 	total := int64(0)
 	for i := range streams {
@@ -208,6 +209,9 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 			}
 		}
 		records, err := r.Restore(ctx, store)
+		if err == nil {
+			err = t.restoreLosses(ctx, into.Id, st)
+		}
 		if err != nil {
 			return out, t.incomplete(into.Name, err, len(streams) > 1)
 		}
@@ -530,6 +534,9 @@ func (t *restoreTarget) Last(ctx context.Context, stream string, partition int, 
 	ctx, cancel := t.cn.request(ctx)
 	defer cancel()
 	got, err := t.client.FetchRuns(ctx, stream, uint32(partition), end-1)
+	if errors.Is(err, client.ErrDataLoss) { // the partition ends with a gap
+		return nil, nil
+	}
 	if err != nil || len(got.Runs) == 0 {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m 
 			return nil, fmt.Errorf("%w: a consumer of stream %s: %w", backup.ErrVersion, st.Name, err)
 		}
 		if f.as != "" && slices.ContainsFunc(st.Consumers(), func(name string) bool { return plan.names[name] }) {
-			note("the consumers of stream %s keep their names, so `consumer rm` and `consumer seek` also reach those of the original; "+
+			note("the consumers of stream %s keep their names, so `consumer rm` and `consumer seek` need --stream to spare the original; "+
 				"--no-consumers restores only the records", f.as)
 		}
 		plans = append(plans, plan)

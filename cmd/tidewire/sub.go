@@ -79,10 +79,12 @@ type sub struct {
 	quiet    bool
 	as       string // of a consumer
 	queue    string
+
+	losses map[string]bool // those that were printed; a node reports one again after a reconnect
 }
 
 func (a *app) subCommand() *cobra.Command {
-	v := &sub{}
+	v := &sub{losses: map[string]bool{}}
 	c := &cobra.Command{
 		Use:     "sub FILTER",
 		Short:   "Read records, and those that follow",
@@ -337,7 +339,11 @@ func (v *sub) passable(err error) bool {
 	switch {
 	case !ok:
 		return false
+	case errors.Is(err, client.ErrDataLoss) && v.losses[e.Message]:
 	case errors.Is(err, client.ErrOffsetRange), errors.Is(err, client.ErrDataLoss):
+		if errors.Is(err, client.ErrDataLoss) {
+			v.losses[e.Message] = true
+		}
 		fmt.Fprintf(v.app.err, "%s %s; going on at offset %s\n", v.app.red("missing:"), reason(err), prose.Count(e.Value))
 	case errors.Is(err, client.ErrChecksum):
 		fmt.Fprintf(v.app.err, "%s %s; asking for it again\n", v.app.red("damaged on the way:"), reason(err))

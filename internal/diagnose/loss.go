@@ -36,10 +36,14 @@ func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, p
 	if st.KeepsWhenFull || p.HighWatermark <= p.StartOffset {
 		return l, part
 	}
-	after := float64(p.HighWatermark - min(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
+	var g Group
+	if int(p.Partition) < len(st.Groups) {
+		g = st.Groups[p.Partition]
+	}
+	after := float64(g.span(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
 	consider(numberLimit, after, float64(st.Retention.GetMaxRecords()))
 	if int(p.Partition) < len(st.Groups) {
-		consider(sizeLimit, after*float64(st.Groups[p.Partition].Bytes)/float64(p.HighWatermark-p.StartOffset), float64(st.Retention.GetMaxBytes()))
+		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.span(p.StartOffset, p.HighWatermark), 1)), float64(st.Retention.GetMaxBytes()))
 	}
 	return l, part
 }

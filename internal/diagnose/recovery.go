@@ -14,11 +14,23 @@ type Loss struct {
 	Partly     bool   // some of the records are good
 }
 
+// span returns the number of offsets in [start, end) that no recovery has skipped.
+func (g *Group) span(start, end uint64) uint64 {
+	count := end - min(start, end)
+	for _, l := range g.Skipped {
+		if from, to := max(start, l.Start), min(end, l.End); from < to {
+			count -= to - from
+		}
+	}
+	return count
+}
+
 // recoveryCauses explain the losses after which a partition has skipped offsets.
 var recoveryCauses = map[string]string{
 	"partition-recovery": "An operator has recovered the partition from one replica.",
 	"cluster-recovery":   "An operator has recovered the cluster from one node.",
 	"replaced-disk":      "The disk with the only replica was replaced.",
+	"source-recovery":    "The partition was restored from a backup that has this loss.",
 }
 
 // mostNamed is how many losses of a stream get a finding of their own, and how many streams get a command for their recovery.
@@ -122,7 +134,13 @@ func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
 
 // adviseRecovery names the command for the partitions that can elect no leader, but have a replica that answers.
 func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
+	if slices.ContainsFunc(streams, func(st *Stream) bool { return slices.ContainsFunc(st.Groups, s.oneOfTwoDown) }) {
+		f.do("If one of two replicas is lost for good, replace or remove its node first: an intact survivor then continues without a loss.")
+	}
 	text, named := "If the missing replicas are lost for good, continue without them. This first shows which records may be lost:", 0
+	if s.NoRecovery {
+		text = "No partition can be recovered until all nodes are upgraded, and cluster.max-format is unset. " + text
+	}
 	for _, st := range streams {
 		var numbers []any
 		for _, number := range s.stopped(st) {
@@ -135,6 +153,11 @@ func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 			text, named = "Likewise:", named+1
 		}
 	}
+}
+
+func (s *Snapshot) oneOfTwoDown(g Group) bool {
+	down := func(r Replica) bool { return s.troubleOf(&g, &r) == troubleDown }
+	return len(g.Replicas) == 2 && slices.ContainsFunc(g.Replicas, down) && s.recoverable(&g)
 }
 
 func (s *Snapshot) recoverable(g *Group) bool {

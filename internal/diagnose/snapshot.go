@@ -28,6 +28,7 @@ type Snapshot struct {
 	Others         []string // troubles of no known kind, with their remedies
 	Unanswered     bool     // some partitions did not answer, so consumers may be missing
 	Seen           Seen
+	NoRecovery     bool // the data format that recoveries need is held back
 
 	hasOutage *bool // the result of outage; nil: not known yet
 }
@@ -130,6 +131,7 @@ type Group struct {
 	Bytes    uint64 // size of its records, also of those in the object store
 
 	Losses     []Loss
+	Skipped    []Loss // the offsets that recoveries have skipped, including dismissed losses
 	Recovering bool   // the other replicas are not back after a recovery
 	Survivor   uint64 // the node that has to end a recovery; 0 if none is under way
 }
@@ -186,6 +188,7 @@ type Survey struct {
 	Groups         map[string][]Group // by the name of the stream
 	Joined, Listed int
 	Seen           Seen
+	NoRecovery     bool // the data format that recoveries need is held back
 }
 
 // Add completes a snapshot with the survey from which its activity comes. It sets the partitions that are stopped or electing there.

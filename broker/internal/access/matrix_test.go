@@ -287,6 +287,9 @@ var grpcMatrix = map[string][]call{
 	}),
 	"tidewire.admin.v1.QueueService/CheckQueue": {{"", Subscribers, static(&adminv1.CheckQueueRequest{Filter: "orders.new"})},
 		{"with dead letters", Admins, static(&adminv1.CheckQueueRequest{Filter: "orders.new", DeadLetter: "secret.dead"})}},
+	"tidewire.admin.v1.ConsumerService/DeleteStreamConsumer": consumerCalls(func(name string) proto.Message {
+		return &adminv1.DeleteStreamConsumerRequest{Consumer: name, Stream: "orders"}
+	}),
 	"tidewire.admin.v1.ConsumerService/DeleteConsumer": consumerCalls(func(name string) proto.Message { return &adminv1.DeleteConsumerRequest{Consumer: name} }),
 	"tidewire.admin.v1.NodeService/GetNode":            {{"", Clients, static(&adminv1.GetNodeRequest{})}},
 	"tidewire.admin.v1.NodeService/GetForecast":        {{"", Clients, static(&adminv1.GetForecastRequest{})}},

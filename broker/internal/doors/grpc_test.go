@@ -112,6 +112,9 @@ var grpcDoor = &adapter[*rpc]{
 		method(purge, "EraseRecords", (*rpc).purge),
 		method(erase, "EraseRecords", (*rpc).erase),
 		method(seekConsumer, "SeekConsumer", func(r *rpc, c *cell) ([]string, error) { return failure(r.SeekConsumer(c.ctx, seekOf(c))) }),
+		method(removeConsumer, "DeleteStreamConsumer", func(r *rpc, c *cell) ([]string, error) {
+			return failure(r.DeleteStreamConsumer(c.ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: c.consumer(), Stream: c.stream.Name}))
+		}),
 		method(removeConsumer, "DeleteConsumer", func(r *rpc, c *cell) ([]string, error) {
 			return failure(r.DeleteConsumer(c.ctx, &adminv1.DeleteConsumerRequest{Consumer: c.consumer()}))
 		}),

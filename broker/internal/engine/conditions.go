@@ -48,7 +48,7 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 			p.engine.replicas.LearnKeys(p.part)
 			return nil, &raft.UndecidedError{RetryAfter: learnTime}
 		}
-		if damage != nil {
+		if w.keys.Lost = p.part.LostSince(stored.End); w.keys.Lost == nil && damage != nil {
 			if w.keys.Lost = p.part.CheckKey(rec.Key, string(subject), damage); w.keys.Lost == nil {
 				return nil, &raft.UndecidedError{RetryAfter: damageTime}
 			}

@@ -149,6 +149,9 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
 		err = p.Raft.DeleteBelow(storage.Offset(r.Start))
 	}
+	if err == nil && r.Lost > 0 {
+		err = en.Catalog.ReportCopiedGap(ctx, p.Group, r.Lost)
+	}
 	return uint64(end), err
 }
 

@@ -101,7 +101,7 @@ func (c *cursor) locate() error {
 	case wire.FromFirst:
 		c.next = first
 	case wire.FromLast:
-		c.next = max(first, high-min(high, 1))
+		c.next = max(first, high-min(high, c.part.OffsetsOfNewest(1)))
 	case wire.FromNext:
 		c.next = high
 	case wire.FromOffset:

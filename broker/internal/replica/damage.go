@@ -211,8 +211,11 @@ func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 			return
 		}
 		for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
-			state := p.repairState(r)
-			if state == RepairLost && p.dismissed(uint64(r.start), uint64(r.end)) {
+			state, known := p.repairState(r), p.placed().LossOf(uint64(r.start), uint64(r.end))
+			if known != nil && !known.Partly {
+				state = RepairLost // also if this replica has not found that out yet
+			}
+			if state == RepairLost && known != nil && known.Dismissed {
 				continue
 			}
 			if len(found) == mostDamaged {

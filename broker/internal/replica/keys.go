@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"hash/maphash"
+	"math"
 	"slices"
 
 	"go.uber.org/zap"
@@ -76,12 +77,17 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 
 // Newest is latest.Keeper.List.
 func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
+	limit, err := p.beforeLoss(max(from, p.Start()), math.MaxUint64)
+	if err != nil {
+		return nil, from, p.High(), err
+	}
 	v := p.viewFrom(from)
 	runs, end, top, err := p.Latest.List(storage.Offset(from), what)
 	for i := 0; i < len(runs) && err == nil; i++ {
 		err = v.unerase(&runs[i])
 	}
-	return slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 }), uint64(end), uint64(top), p.keysError(from, err)
+	runs = slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 || r.Base >= limit })
+	return runs, min(uint64(end), limit), uint64(top), p.keysError(from, err)
 }
 
 // keysError is ReadError for a reader of keys, which may need any of the damaged records. They count as lost only if all of them are.

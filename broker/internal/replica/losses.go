@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
 )
 
 // Span returns the number of offsets in [start, end) that no recovery has skipped.
@@ -36,23 +37,47 @@ func (p *Partition) OffsetsOfNewest(count uint64) uint64 {
 // beforeLoss limits a read of [from, limit) to the offsets before the next ones that a recovery has skipped. If from is
 // among those, it returns a *ReadError. After an operator has dismissed the loss, they are an ordinary gap.
 func (p *Partition) beforeLoss(from, limit uint64) (uint64, error) {
-	for _, l := range p.opened.Losses {
+	for _, l := range p.placed().Losses {
 		switch {
-		case !l.Skipped() || l.End <= from || limit <= max(from, l.Start) || p.dismissed(l.Start, l.End):
+		case !l.Skipped() || l.End <= from || limit <= max(from, l.Start) || l.Dismissed:
 		case from < l.Start:
 			return l.Start, nil
 		case from >= p.Start():
-			message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
-				p, l.Start, l.End)
-			return from, &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Message: message}}
+			return from, p.skippedError(from, l)
 		}
 	}
 	return limit, nil
 }
 
-func (p *Partition) dismissed(start, end uint64) bool {
-	l := p.placed().LossOf(start, end)
-	return l != nil && l.Dismissed
+// LostSince returns a *ReadError if a recovery may have lost records from an offset on, unless that is dismissed or
+// retention would have deleted them. It does not block.
+func (p *Partition) LostSince(from storage.Offset) error {
+	for _, l := range slices.Backward(p.placed().Losses) {
+		if l.Skipped() && !l.Dismissed && l.End > max(uint64(from), p.Start()) {
+			return p.skippedError(l.Start, l)
+		}
+	}
+	return nil
+}
+
+func (p *Partition) skippedError(from uint64, l cluster.Loss) error {
+	message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
+		p, l.Start, l.End)
+	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Message: message}}
+}
+
+// MayLeaveOut returns nil if corrupt records may become an ordinary gap: no replica has a good copy, and an operator
+// has dismissed the loss. Otherwise it returns an error that wraps c. It may block.
+func (p *Partition) MayLeaveOut(c *storage.CorruptError) error {
+	start, end := uint64(max(c.Start, p.Raft.LocalStart())), uint64(c.End)
+	switch l := p.placed().LossOf(start, end); {
+	case l != nil && !l.Dismissed:
+		return fmt.Errorf("records are lost; to continue without them, run `tidewire partition dismiss %s %d`: %w",
+			p.Stream().Name, p.Number, c)
+	case l == nil || p.goodCopyFrom(start, end) < end:
+		return c
+	}
+	return nil
 }
 
 // repairState returns what becomes of a corrupt range.

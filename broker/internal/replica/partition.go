@@ -156,7 +156,7 @@ func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
 	high, first := p.High(), p.Start()
 	switch start.From {
 	case wire.FromLast:
-		return max(first, high-min(high, 1)), nil
+		return max(first, high-min(high, p.OffsetsOfNewest(1))), nil
 	case wire.FromNext:
 		return high, nil
 	case wire.FromOffset:

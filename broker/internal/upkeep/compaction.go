@@ -58,7 +58,7 @@ func (kp *Keeper) settleBeyondLimits(p *replica.Partition) error {
 	for _, s := range p.Raft.Log().Settled() {
 		b.Bytes -= s.Bytes
 	}
-	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes || limit.MaxRecords > 0 && uint64(b.End-b.Settled) > limit.MaxRecords
+	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes || limit.MaxRecords > 0 && p.Span(uint64(b.Settled), uint64(b.End)) > limit.MaxRecords
 	if share := p.Raft.Log().SegmentLimit(); share > 0 && b.Bytes > share {
 		beyond = true
 	}

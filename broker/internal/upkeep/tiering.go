@@ -25,17 +25,19 @@ func (kp *Keeper) KeepTiers() {
 	kp.LowerPriority()
 	for kp.Pause(kp.Config().KeepInterval) {
 		var first error // one problem is enough: mostly all partitions have the same
+		up := true
 		for _, p := range kp.replicas.Partitions.All() {
 			st := kp.Catalog.State().Streams[p.Stream().ID]
 			if st == nil || st.Tiering == nil || st.FromBackup() || p.Gone.Load() || !p.Raft.IsLeader() {
 				continue
 			}
 			kp.retainTiered(p, st)
-			err := kp.tierPartition(p, st, first == nil)
+			err := kp.tierPartition(p, st, up)
 			if err == nil || kp.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
 				continue
 			}
 			kp.replicas.Tiering.Failures.Add(1)
+			up = up && errors.Is(err, storage.ErrCorrupt) // that stops only this partition
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
@@ -108,7 +110,7 @@ func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
 		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
 	}
-	chunk, data, err := tier.Make(p.Raft.Log(), from, to, time.Now())
+	chunk, data, err := tier.MakeAround(p.Raft.Log(), from, to, time.Now(), p.MayLeaveOut)
 	if err != nil {
 		p.NoteDamage(err)
 		return err

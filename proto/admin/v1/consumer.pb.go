@@ -1433,6 +1433,96 @@ func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
 	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{14}
 }
 
+type DeleteStreamConsumerRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the consumer.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Name of the stream.
+	Stream        string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteStreamConsumerRequest) Reset() {
+	*x = DeleteStreamConsumerRequest{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteStreamConsumerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteStreamConsumerRequest) ProtoMessage() {}
+
+func (x *DeleteStreamConsumerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteStreamConsumerRequest.ProtoReflect.Descriptor instead.
+func (*DeleteStreamConsumerRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *DeleteStreamConsumerRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *DeleteStreamConsumerRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+type DeleteStreamConsumerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteStreamConsumerResponse) Reset() {
+	*x = DeleteStreamConsumerResponse{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteStreamConsumerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteStreamConsumerResponse) ProtoMessage() {}
+
+func (x *DeleteStreamConsumerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteStreamConsumerResponse.ProtoReflect.Descriptor instead.
+func (*DeleteStreamConsumerResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{16}
+}
+
 type RedriveConsumerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the queue.
@@ -1452,7 +1542,7 @@ type RedriveConsumerRequest struct {
 
 func (x *RedriveConsumerRequest) Reset() {
 	*x = RedriveConsumerRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1554,7 @@ func (x *RedriveConsumerRequest) String() string {
 func (*RedriveConsumerRequest) ProtoMessage() {}
 
 func (x *RedriveConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1567,7 @@ func (x *RedriveConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveConsumerRequest.ProtoReflect.Descriptor instead.
 func (*RedriveConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RedriveConsumerRequest) GetConsumer() string {
@@ -1527,7 +1617,7 @@ type RedriveConsumerResponse struct {
 
 func (x *RedriveConsumerResponse) Reset() {
 	*x = RedriveConsumerResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1629,7 @@ func (x *RedriveConsumerResponse) String() string {
 func (*RedriveConsumerResponse) ProtoMessage() {}
 
 func (x *RedriveConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1642,7 @@ func (x *RedriveConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveConsumerResponse.ProtoReflect.Descriptor instead.
 func (*RedriveConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RedriveConsumerResponse) GetPublished() uint32 {
@@ -1584,7 +1674,7 @@ type DeadLetters struct {
 
 func (x *DeadLetters) Reset() {
 	*x = DeadLetters{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	mi := &file_admin_v1_consumer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1686,7 @@ func (x *DeadLetters) String() string {
 func (*DeadLetters) ProtoMessage() {}
 
 func (x *DeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	mi := &file_admin_v1_consumer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1699,7 @@ func (x *DeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetters.ProtoReflect.Descriptor instead.
 func (*DeadLetters) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeadLetters) GetReason() string {
@@ -1653,7 +1743,7 @@ type RejectRecordRequest struct {
 
 func (x *RejectRecordRequest) Reset() {
 	*x = RejectRecordRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1755,7 @@ func (x *RejectRecordRequest) String() string {
 func (*RejectRecordRequest) ProtoMessage() {}
 
 func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1768,7 @@ func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordRequest.ProtoReflect.Descriptor instead.
 func (*RejectRecordRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RejectRecordRequest) GetConsumer() string {
@@ -1741,7 +1831,7 @@ type RejectRecordResponse struct {
 
 func (x *RejectRecordResponse) Reset() {
 	*x = RejectRecordResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[19]
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1843,7 @@ func (x *RejectRecordResponse) String() string {
 func (*RejectRecordResponse) ProtoMessage() {}
 
 func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[19]
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1856,7 @@ func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordResponse.ProtoReflect.Descriptor instead.
 func (*RejectRecordResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RejectRecordResponse) GetStream() string {
@@ -1816,7 +1906,7 @@ type CheckQueueRequest struct {
 
 func (x *CheckQueueRequest) Reset() {
 	*x = CheckQueueRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	mi := &file_admin_v1_consumer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1828,7 +1918,7 @@ func (x *CheckQueueRequest) String() string {
 func (*CheckQueueRequest) ProtoMessage() {}
 
 func (x *CheckQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	mi := &file_admin_v1_consumer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1841,7 +1931,7 @@ func (x *CheckQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckQueueRequest.ProtoReflect.Descriptor instead.
 func (*CheckQueueRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CheckQueueRequest) GetFilter() string {
@@ -1866,7 +1956,7 @@ type CheckQueueResponse struct {
 
 func (x *CheckQueueResponse) Reset() {
 	*x = CheckQueueResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	mi := &file_admin_v1_consumer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1878,7 +1968,7 @@ func (x *CheckQueueResponse) String() string {
 func (*CheckQueueResponse) ProtoMessage() {}
 
 func (x *CheckQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	mi := &file_admin_v1_consumer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1891,7 +1981,7 @@ func (x *CheckQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckQueueResponse.ProtoReflect.Descriptor instead.
 func (*CheckQueueResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{23}
 }
 
 var File_admin_v1_consumer_proto protoreflect.FileDescriptor
@@ -2018,7 +2108,11 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\aat_most\x18\a \x01(\bR\x06atMost\"3\n" +
 	"\x15DeleteConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\"\x18\n" +
-	"\x16DeleteConsumerResponse\"\xa1\x01\n" +
+	"\x16DeleteConsumerResponse\"Q\n" +
+	"\x1bDeleteStreamConsumerRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\"\x1e\n" +
+	"\x1cDeleteStreamConsumerResponse\"\xa1\x01\n" +
 	"\x16RedriveConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -2054,12 +2148,13 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12\x1f\n" +
 	"\vdead_letter\x18\x02 \x01(\tR\n" +
 	"deadLetter\"\x14\n" +
-	"\x12CheckQueueResponse2\x85\x04\n" +
+	"\x12CheckQueueResponse2\xfe\x04\n" +
 	"\x0fConsumerService\x12b\n" +
 	"\rListConsumers\x12'.tidewire.admin.v1.ListConsumersRequest\x1a(.tidewire.admin.v1.ListConsumersResponse\x12\\\n" +
 	"\vGetConsumer\x12%.tidewire.admin.v1.GetConsumerRequest\x1a&.tidewire.admin.v1.GetConsumerResponse\x12_\n" +
 	"\fSeekConsumer\x12&.tidewire.admin.v1.SeekConsumerRequest\x1a'.tidewire.admin.v1.SeekConsumerResponse\x12e\n" +
-	"\x0eDeleteConsumer\x12(.tidewire.admin.v1.DeleteConsumerRequest\x1a).tidewire.admin.v1.DeleteConsumerResponse\x12h\n" +
+	"\x0eDeleteConsumer\x12(.tidewire.admin.v1.DeleteConsumerRequest\x1a).tidewire.admin.v1.DeleteConsumerResponse\x12w\n" +
+	"\x14DeleteStreamConsumer\x12..tidewire.admin.v1.DeleteStreamConsumerRequest\x1a/.tidewire.admin.v1.DeleteStreamConsumerResponse\x12h\n" +
 	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2\xca\x01\n" +
 	"\fQueueService\x12_\n" +
 	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponse\x12Y\n" +
@@ -2078,76 +2173,80 @@ func file_admin_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumer_proto_rawDescData
 }
 
-var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_admin_v1_consumer_proto_goTypes = []any{
-	(*Consumer)(nil),                // 0: tidewire.admin.v1.Consumer
-	(*QueueSettings)(nil),           // 1: tidewire.admin.v1.QueueSettings
-	(*Lag)(nil),                     // 2: tidewire.admin.v1.Lag
-	(*ConsumerPartition)(nil),       // 3: tidewire.admin.v1.ConsumerPartition
-	(*UnfinishedRecord)(nil),        // 4: tidewire.admin.v1.UnfinishedRecord
-	(*ListConsumersRequest)(nil),    // 5: tidewire.admin.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 6: tidewire.admin.v1.ListConsumersResponse
-	(*UnansweredPartitions)(nil),    // 7: tidewire.admin.v1.UnansweredPartitions
-	(*GetConsumerRequest)(nil),      // 8: tidewire.admin.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 9: tidewire.admin.v1.GetConsumerResponse
-	(*SeekConsumerRequest)(nil),     // 10: tidewire.admin.v1.SeekConsumerRequest
-	(*SeekConsumerResponse)(nil),    // 11: tidewire.admin.v1.SeekConsumerResponse
-	(*Seek)(nil),                    // 12: tidewire.admin.v1.Seek
-	(*DeleteConsumerRequest)(nil),   // 13: tidewire.admin.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 14: tidewire.admin.v1.DeleteConsumerResponse
-	(*RedriveConsumerRequest)(nil),  // 15: tidewire.admin.v1.RedriveConsumerRequest
-	(*RedriveConsumerResponse)(nil), // 16: tidewire.admin.v1.RedriveConsumerResponse
-	(*DeadLetters)(nil),             // 17: tidewire.admin.v1.DeadLetters
-	(*RejectRecordRequest)(nil),     // 18: tidewire.admin.v1.RejectRecordRequest
-	(*RejectRecordResponse)(nil),    // 19: tidewire.admin.v1.RejectRecordResponse
-	(*CheckQueueRequest)(nil),       // 20: tidewire.admin.v1.CheckQueueRequest
-	(*CheckQueueResponse)(nil),      // 21: tidewire.admin.v1.CheckQueueResponse
-	(*durationpb.Duration)(nil),     // 22: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
+	(*Consumer)(nil),                     // 0: tidewire.admin.v1.Consumer
+	(*QueueSettings)(nil),                // 1: tidewire.admin.v1.QueueSettings
+	(*Lag)(nil),                          // 2: tidewire.admin.v1.Lag
+	(*ConsumerPartition)(nil),            // 3: tidewire.admin.v1.ConsumerPartition
+	(*UnfinishedRecord)(nil),             // 4: tidewire.admin.v1.UnfinishedRecord
+	(*ListConsumersRequest)(nil),         // 5: tidewire.admin.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),        // 6: tidewire.admin.v1.ListConsumersResponse
+	(*UnansweredPartitions)(nil),         // 7: tidewire.admin.v1.UnansweredPartitions
+	(*GetConsumerRequest)(nil),           // 8: tidewire.admin.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),          // 9: tidewire.admin.v1.GetConsumerResponse
+	(*SeekConsumerRequest)(nil),          // 10: tidewire.admin.v1.SeekConsumerRequest
+	(*SeekConsumerResponse)(nil),         // 11: tidewire.admin.v1.SeekConsumerResponse
+	(*Seek)(nil),                         // 12: tidewire.admin.v1.Seek
+	(*DeleteConsumerRequest)(nil),        // 13: tidewire.admin.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),       // 14: tidewire.admin.v1.DeleteConsumerResponse
+	(*DeleteStreamConsumerRequest)(nil),  // 15: tidewire.admin.v1.DeleteStreamConsumerRequest
+	(*DeleteStreamConsumerResponse)(nil), // 16: tidewire.admin.v1.DeleteStreamConsumerResponse
+	(*RedriveConsumerRequest)(nil),       // 17: tidewire.admin.v1.RedriveConsumerRequest
+	(*RedriveConsumerResponse)(nil),      // 18: tidewire.admin.v1.RedriveConsumerResponse
+	(*DeadLetters)(nil),                  // 19: tidewire.admin.v1.DeadLetters
+	(*RejectRecordRequest)(nil),          // 20: tidewire.admin.v1.RejectRecordRequest
+	(*RejectRecordResponse)(nil),         // 21: tidewire.admin.v1.RejectRecordResponse
+	(*CheckQueueRequest)(nil),            // 22: tidewire.admin.v1.CheckQueueRequest
+	(*CheckQueueResponse)(nil),           // 23: tidewire.admin.v1.CheckQueueResponse
+	(*durationpb.Duration)(nil),          // 24: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 25: google.protobuf.Timestamp
 }
 var file_admin_v1_consumer_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.Consumer.lag:type_name -> tidewire.admin.v1.Lag
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
-	22, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
+	24, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	23, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
-	22, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
-	22, // 7: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	22, // 8: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	23, // 9: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	25, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
+	24, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
+	24, // 7: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	24, // 8: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	25, // 9: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
 	2,  // 10: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	22, // 11: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	22, // 12: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	24, // 11: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	24, // 12: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
 	4,  // 13: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	22, // 14: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	22, // 15: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	23, // 16: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	23, // 17: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
-	22, // 18: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
-	22, // 19: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
+	24, // 14: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	24, // 15: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	25, // 16: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	25, // 17: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	24, // 18: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	24, // 19: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
 	0,  // 20: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
 	7,  // 21: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
 	0,  // 22: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	23, // 23: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	25, // 23: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
 	12, // 24: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	17, // 25: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	19, // 25: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
 	5,  // 26: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
 	8,  // 27: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
 	10, // 28: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
 	13, // 29: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 30: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	18, // 31: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	20, // 32: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 33: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 34: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 35: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 36: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 37: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	19, // 38: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	21, // 39: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	33, // [33:40] is the sub-list for method output_type
-	26, // [26:33] is the sub-list for method input_type
+	15, // 30: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
+	17, // 31: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	20, // 32: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	22, // 33: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 34: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 35: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 36: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 37: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 38: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
+	18, // 39: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	21, // 40: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	23, // 41: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	34, // [34:42] is the sub-list for method output_type
+	26, // [26:34] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
 	26, // [26:26] is the sub-list for extension extendee
 	0,  // [0:26] is the sub-list for field type_name
@@ -2164,14 +2263,14 @@ func file_admin_v1_consumer_proto_init() {
 		(*SeekConsumerRequest_Offset)(nil),
 		(*SeekConsumerRequest_Time)(nil),
 	}
-	file_admin_v1_consumer_proto_msgTypes[18].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumer_proto_rawDesc), len(file_admin_v1_consumer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -19,11 +19,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ConsumerService_ListConsumers_FullMethodName   = "/tidewire.admin.v1.ConsumerService/ListConsumers"
-	ConsumerService_GetConsumer_FullMethodName     = "/tidewire.admin.v1.ConsumerService/GetConsumer"
-	ConsumerService_SeekConsumer_FullMethodName    = "/tidewire.admin.v1.ConsumerService/SeekConsumer"
-	ConsumerService_DeleteConsumer_FullMethodName  = "/tidewire.admin.v1.ConsumerService/DeleteConsumer"
-	ConsumerService_RedriveConsumer_FullMethodName = "/tidewire.admin.v1.ConsumerService/RedriveConsumer"
+	ConsumerService_ListConsumers_FullMethodName        = "/tidewire.admin.v1.ConsumerService/ListConsumers"
+	ConsumerService_GetConsumer_FullMethodName          = "/tidewire.admin.v1.ConsumerService/GetConsumer"
+	ConsumerService_SeekConsumer_FullMethodName         = "/tidewire.admin.v1.ConsumerService/SeekConsumer"
+	ConsumerService_DeleteConsumer_FullMethodName       = "/tidewire.admin.v1.ConsumerService/DeleteConsumer"
+	ConsumerService_DeleteStreamConsumer_FullMethodName = "/tidewire.admin.v1.ConsumerService/DeleteStreamConsumer"
+	ConsumerService_RedriveConsumer_FullMethodName      = "/tidewire.admin.v1.ConsumerService/RedriveConsumer"
 )
 
 // ConsumerServiceClient is the client API for ConsumerService service.
@@ -44,6 +45,8 @@ type ConsumerServiceClient interface {
 	SeekConsumer(ctx context.Context, in *SeekConsumerRequest, opts ...grpc.CallOption) (*SeekConsumerResponse, error)
 	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
 	DeleteConsumer(ctx context.Context, in *DeleteConsumerRequest, opts ...grpc.CallOption) (*DeleteConsumerResponse, error)
+	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
+	DeleteStreamConsumer(ctx context.Context, in *DeleteStreamConsumerRequest, opts ...grpc.CallOption) (*DeleteStreamConsumerResponse, error)
 	// RedriveConsumer publishes dead letters of a queue again, each once and under the subject that it had before. The letters stay where they
 	// are, but later calls pass over them: the queue NAME.redrive remembers them.
 	RedriveConsumer(ctx context.Context, in *RedriveConsumerRequest, opts ...grpc.CallOption) (*RedriveConsumerResponse, error)
@@ -97,6 +100,16 @@ func (c *consumerServiceClient) DeleteConsumer(ctx context.Context, in *DeleteCo
 	return out, nil
 }
 
+func (c *consumerServiceClient) DeleteStreamConsumer(ctx context.Context, in *DeleteStreamConsumerRequest, opts ...grpc.CallOption) (*DeleteStreamConsumerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteStreamConsumerResponse)
+	err := c.cc.Invoke(ctx, ConsumerService_DeleteStreamConsumer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *consumerServiceClient) RedriveConsumer(ctx context.Context, in *RedriveConsumerRequest, opts ...grpc.CallOption) (*RedriveConsumerResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RedriveConsumerResponse)
@@ -125,6 +138,8 @@ type ConsumerServiceServer interface {
 	SeekConsumer(context.Context, *SeekConsumerRequest) (*SeekConsumerResponse, error)
 	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
 	DeleteConsumer(context.Context, *DeleteConsumerRequest) (*DeleteConsumerResponse, error)
+	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
+	DeleteStreamConsumer(context.Context, *DeleteStreamConsumerRequest) (*DeleteStreamConsumerResponse, error)
 	// RedriveConsumer publishes dead letters of a queue again, each once and under the subject that it had before. The letters stay where they
 	// are, but later calls pass over them: the queue NAME.redrive remembers them.
 	RedriveConsumer(context.Context, *RedriveConsumerRequest) (*RedriveConsumerResponse, error)
@@ -149,6 +164,9 @@ func (UnimplementedConsumerServiceServer) SeekConsumer(context.Context, *SeekCon
 }
 func (UnimplementedConsumerServiceServer) DeleteConsumer(context.Context, *DeleteConsumerRequest) (*DeleteConsumerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteConsumer not implemented")
+}
+func (UnimplementedConsumerServiceServer) DeleteStreamConsumer(context.Context, *DeleteStreamConsumerRequest) (*DeleteStreamConsumerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteStreamConsumer not implemented")
 }
 func (UnimplementedConsumerServiceServer) RedriveConsumer(context.Context, *RedriveConsumerRequest) (*RedriveConsumerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RedriveConsumer not implemented")
@@ -246,6 +264,24 @@ func _ConsumerService_DeleteConsumer_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ConsumerService_DeleteStreamConsumer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteStreamConsumerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumerServiceServer).DeleteStreamConsumer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ConsumerService_DeleteStreamConsumer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumerServiceServer).DeleteStreamConsumer(ctx, req.(*DeleteStreamConsumerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ConsumerService_RedriveConsumer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RedriveConsumerRequest)
 	if err := dec(in); err != nil {
@@ -286,6 +322,10 @@ var ConsumerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteConsumer",
 			Handler:    _ConsumerService_DeleteConsumer_Handler,
+		},
+		{
+			MethodName: "DeleteStreamConsumer",
+			Handler:    _ConsumerService_DeleteStreamConsumer_Handler,
 		},
 		{
 			MethodName: "RedriveConsumer",

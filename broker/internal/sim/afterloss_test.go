@@ -1,0 +1,211 @@
+//go:build sim
+
+package sim
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func TestKeysAfterARecovery(t *testing.T) {
+	w := newCluster(t, 5)
+	w.create(&adminv1.Stream{Name: "a", KeepLatest: 1})
+	w.loseMajority()
+	must(w.recoverPartition("a"))
+	kv, value := w.connect().KV("a"), []byte("new")
+	must(kv.Update(w.ctx, "1", value, must(kv.Put(w.ctx, "1", value))))
+	must(kv.Get(w.ctx, "1"))
+	check := func(want error) {
+		for name, err := range map[string]error{
+			"get":    errorOf(kv.Get(w.ctx, "2")),
+			"list":   errorOf(kv.Keys(w.ctx)),
+			"update": errorOf(kv.Update(w.ctx, "3", value, 3)),
+			"create": errorOf(kv.Create(w.ctx, "15", value)),
+		} {
+			if !errors.Is(err, want) {
+				t.Errorf("%s: %v, want %v", name, err, want)
+			}
+		}
+	}
+	check(client.ErrDataLoss)
+	if _, err := kv.Get(w.ctx, "16"); !errors.Is(err, client.ErrDataLoss) {
+		t.Errorf("get of a lost key: %v", err)
+	}
+	w.ok(w.dismissLosses("a"), "dismiss")
+	time.Sleep(time.Second)
+	check(nil)
+}
+
+func TestLastRecordsAfterARecovery(t *testing.T) {
+	w := newCluster(t, 5)
+	w.create(&adminv1.Stream{Name: "a", Retention: &adminv1.Retention{MaxRecords: 1000}})
+	acked := w.loseMajority()
+	must(w.recoverPartition("a"))
+	time.Sleep(10 * time.Second)
+	c := w.connect()
+	begins := func(n int, want uint64) {
+		got, err := c.Fetch(w.ctx, "a", 0, client.FromLastN(n))
+		if err != nil || len(got.Records) == 0 || got.Records[0].Offset != want {
+			t.Errorf("the last %d records do not begin at %d: %v", n, want, err)
+		}
+	}
+	begins(1, 9)
+	for r, err := range must(c.Consumer(w.ctx, "last", "a", client.FromLast())).All(w.ctx) {
+		if err != nil || r.Offset != 9 {
+			t.Errorf("a consumer begins at %d: %v", r.Offset, err)
+		}
+		break
+	}
+	w.publishMore(c, "a", 3, acked)
+	begins(3, resumed)
+	begins(5, 8)
+	w.ok(w.dismissLosses("a"), "dismiss")
+	begins(5, 8)
+	begins(50, 0)
+}
+
+// loseEverywhere corrupts a record of stream a on all nodes, and waits until the catalog knows the loss.
+func (w *world) loseEverywhere(text string) {
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.stop()
+		m.corruptText(text)
+	}
+	w.heal()
+	w.await("recovery", time.Minute, w.settled)
+	w.readAround(w.machines[0])
+	w.awaitFinding("tidewire partition dismiss a 0")
+}
+
+func TestTieringPassesADismissedLoss(t *testing.T) {
+	w, objects, acked := newWorld(t), t.TempDir(), ledger{}
+	w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a", Tiering: &adminv1.Tiering{LocalBytes: 1}})
+	w.publishNamed(acked, "first", "doomed", "third")
+	w.loseEverywhere("doomed")
+	w.publishMore(w.connect(), "a", 300, acked)
+	w.awaitFinding("object store", "tidewire partition dismiss a 0")
+	w.checkLost(acked, "doomed")
+	w.ok(w.dismissLosses("a"), "dismiss")
+	time.Sleep(2 * time.Minute)
+	for _, m := range w.machines {
+		if start := m.replica(1, 0).Raft.LocalStart(); start < 100 {
+			t.Errorf("node %d has the records from offset %d on", m.id, start)
+		}
+	}
+	delete(acked, "doomed")
+	w.checkStored("a", 1, acked)
+	w.await("finding", time.Minute, w.healthy)
+}
+
+// eraseKey erases a key of stream a, and checks that no file has a text afterwards.
+func (w *world) eraseKey(key, text string) {
+	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+			Name: "a", Key: []byte(key), Before: &adminv1.EraseRecordsRequest_Next{Next: true}}))
+	}), "erase")
+	time.Sleep(2 * time.Minute)
+	for _, m := range w.machines {
+		for _, name := range m.disk.Files().Files() {
+			if bytes.Contains(m.disk.Files().ReadFile(name), []byte(text)) || m.replica(1, 0).Erasures.Unfinished() {
+				w.t.Fatalf("node %d has not ended the erasure, or %s has the record", m.id, name)
+			}
+		}
+	}
+}
+
+func TestErasurePassesALostValue(t *testing.T) {
+	for _, compacted := range []bool{false, true} { // then the node knows which key is lost
+		t.Run(fmt.Sprint(compacted), func(t *testing.T) {
+			w := newCluster(t, 3)
+			w.create(&adminv1.Stream{Name: "a", KeepLatest: 1})
+			kv := w.connect().KV("a")
+			for _, put := range [][2]string{{"early", "1"}, {"bob", "old"}, {"bob", "doomed secret"}, {"ann", "secret"}, {"eve", "private"}, {"late", "1"}} {
+				must(kv.Put(w.ctx, put[0], []byte(put[1])))
+			}
+			if compacted {
+				w.eraseKey("eve", "private")
+			}
+			w.loseEverywhere("doomed")
+			w.eraseKey("ann", "secret")
+			w.eraseKey("eve", "private")
+			for range 2 {
+				if got, err := kv.Get(w.ctx, "bob"); !errors.Is(err, client.ErrDataLoss) {
+					t.Errorf("the lost key has the value %q: %v", got.Value, err)
+				}
+				if must(kv.Get(w.ctx, "late")); compacted {
+					must(kv.Get(w.ctx, "early"))
+				}
+				for _, m := range w.machines {
+					m.stop()
+				}
+				w.heal()
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
+// While a node is down, the others cannot find out again that nobody has a good copy.
+func TestKnownLossPromisesNoRepair(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(ledger{}, "first", "doomed", "third")
+	w.loseEverywhere("doomed")
+	w.machines[0].stop()
+	w.machines[2].stop()
+	w.machines[0].start()
+	time.Sleep(3 * time.Minute)
+	if found, _ := w.machines[0].node().Replicas.Damaged(); len(found) != 1 || found[0].State != "lost" {
+		t.Errorf("the node reports %+v", found)
+	}
+}
+
+func TestAdviceForTwoReplicas(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 2})
+	w.placeOn("a", 2, 3)[1].cutPower()
+	w.awaitFinding("replace or remove its node first", "tidewire partition recover a 0")
+}
+
+func TestAdviceWhileTheFormatIsHeldBack(t *testing.T) {
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *base.Config) { c.MaxFormat = 15 }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 2})
+	w.placeOn("a", 2, 3)[1].cutPower()
+	w.awaitFinding("cluster.max-format", "tidewire partition recover a 0")
+	if w.dismissLosses("a") == nil {
+		t.Error("the cluster lists no losses, although it cannot store any")
+	}
+}
+
+func TestSkippedOffsetsPushNothingOut(t *testing.T) {
+	w := newCluster(t, 5)
+	w.create(&adminv1.Stream{Name: "a", Retention: &adminv1.Retention{MaxRecords: 1000}})
+	w.ok(must(w.connect().Consumer(w.ctx, "slow", "a")).Close(), "close")
+	w.loseMajority()
+	must(w.recoverPartition("a"))
+	time.Sleep(time.Minute)
+	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		r, err := adminv1.NewFindingServiceClient(c).Examine(ctx, &adminv1.ExamineRequest{})
+		if found := fmt.Sprint(r.GetReport().GetFindings()); strings.Contains(found, "--max-records") {
+			t.Error(found)
+		}
+		return err
+	}), "examine")
+}

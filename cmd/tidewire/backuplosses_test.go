@@ -1,0 +1,77 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+func TestRestoreKeepsALossOpen(t *testing.T) {
+	t.Parallel()
+	s, store, ctx := newSite(t, ""), t.TempDir(), t.Context()
+	conn := sure(grpc.NewClient(s.node.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer conn.Close()
+	api := adminv1.NewStreamServiceClient(conn)
+	id := sure(api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "a", Restoring: true}})).Stream.Id
+	sure(api.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: id, EndOffset: 1e12, LostOffset: 1}))
+	sure(api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "a"},
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}}))
+
+	const lost = "were lost with their replicas"
+	s.says("backup create "+store, lost)
+	s.pubs("a", "new")
+	s.says("backup create " + store)
+	s.says("backup create " + store)
+	if got := newestBackup(store).Streams[0].Partitions[0].Lost; len(got) != 1 {
+		t.Errorf("the backup has the losses %v", got)
+	}
+	s.says("backup verify "+store, lost)
+	s.says("backup restore "+store+" --stream a --as open", lost)
+	if r := s.run("sub", "open", "--no-follow"); r.out != "new\n" || !strings.Contains(r.err, lost) {
+		t.Errorf("a reader of the copy gets %+v", r)
+	}
+	s.says("partition dismiss a 0 --yes")
+	s.says("backup create " + store)
+	s.says("backup restore " + store + " --stream a --as closed")
+	s.says("partition losses closed", "dismissed")
+	s.says("sub closed --no-follow", "new")
+
+	described := sure(api.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})).Stream
+	if got := removeQuestion(new(fromAdmin(described)), described, false); !strings.Contains(got, "Its 1 record ") {
+		t.Errorf("stream rm asks %q", got)
+	}
+}
+
+func TestSubPrintsALossOnce(t *testing.T) {
+	var said strings.Builder
+	v := &sub{connection: &connection{app: &app{err: &said}}, losses: map[string]bool{}}
+	for _, message := range []string{"one", "one", "another"} {
+		if !v.passable(&client.Error{Code: wire.CodeDataLoss, Message: message}) {
+			t.Error("reading stops")
+		}
+	}
+	if strings.Count(said.String(), "missing:") != 2 {
+		t.Errorf("sub prints %q", &said)
+	}
+}
+
+func TestRefusedDirectoryAdvisesAReplacement(t *testing.T) {
+	for _, err := range []error{&broker.DataDirError{ID: explain.DataDirDamaged}, storage.ErrCorrupt, raft.ErrLogLost, cluster.ErrCatalog} {
+		if got := new(server).refusedAdvice(fmt.Errorf("start: %w", err)); !strings.Contains(got, "--replace") {
+			t.Errorf("%v: %s", err, got)
+		}
+	}
+}
