@@ -160,18 +160,26 @@ func TestErasurePassesALostValue(t *testing.T) {
 	}
 }
 
-// While a node is down, the others cannot find out again that nobody has a good copy.
+// A new replica copies the lost range, and takes a while to find out by itself that nobody has a good copy.
 func TestKnownLossPromisesNoRepair(t *testing.T) {
 	w := newCluster(t, 3)
 	w.create(&adminv1.Stream{Name: "a"})
 	w.publishNamed(ledger{}, "first", "doomed", "third")
 	w.loseEverywhere("doomed")
-	w.machines[0].stop()
-	w.machines[2].stop()
-	w.machines[0].start()
-	time.Sleep(3 * time.Minute)
-	if found, _ := w.machines[0].node().Replicas.Damaged(); len(found) != 1 || found[0].State != "lost" {
-		t.Errorf("the node reports %+v", found)
+	m, reports := w.machines[2], 0
+	m.loseDisk()
+	m.start()
+	for range 20_000 {
+		if time.Sleep(time.Millisecond); m.node() == nil {
+			continue
+		}
+		found, _ := m.node().Replicas.Damaged()
+		if reports += len(found); len(found) > 0 && found[0].State != "lost" {
+			t.Fatalf("the node reports %+v", found)
+		}
+	}
+	if reports == 0 {
+		t.Error("the node reports no loss")
 	}
 }
 
