@@ -98,6 +98,14 @@ func (s *Snapshot) adviseMending(f *Finding, streams []*Stream, groups []*Group)
 
 const electsAlone = "Enough replicas answer, and usually elect one within seconds. If they do not, their logs say why."
 
+func (s *Snapshot) adviseElection(f *Finding) *Finding {
+	if s.examineCatalogDoubt(new(Findings)) {
+		return f.because("A node that has restarted takes part in no election until the catalog has a leader.").
+			do("First end the wait of the catalog, as the finding about the cluster says:", "cluster", "status")
+	}
+	return f.because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s")
+}
+
 // examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an election.
 func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if s.isolated() {
@@ -119,8 +127,8 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 		s.adviseMending(f, streams, groups).Streams = stopped
 	}
 	if len(electing) > 0 {
-		found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling().
-			because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s").Streams = electing
+		f := found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling()
+		s.adviseElection(f).Streams = electing
 	}
 }
 
@@ -136,8 +144,8 @@ func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 		s.adviseMending(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:", "stream", "show", st.Name)
 	}
 	if electing := s.electing(st); len(electing) > 0 {
-		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
-			because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s")
+		f := found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing))
+		s.adviseElection(f)
 	}
 }
 

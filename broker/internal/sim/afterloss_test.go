@@ -217,3 +217,19 @@ func TestSkippedOffsetsPushNothingOut(t *testing.T) {
 		return err
 	}), "examine")
 }
+
+func TestAdviceWhileTheCatalogWaits(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(ledger{}, "first")
+	w.machines[2].stop()
+	for _, name := range []string{"precious", "last"} {
+		must(w.connect().CreateStream(w.ctx, client.StreamConfig{Name: name}))
+	}
+	w.cutAllPower()
+	w.machines[0].corruptText("precious")
+	w.machines[0].start()
+	w.machines[2].start()
+	w.machines[0], w.machines[2] = w.machines[2], w.machines[0] // ask the node whose catalog is intact
+	w.awaitFinding("no leader yet", "end the wait of the catalog")
+}
