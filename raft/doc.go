@@ -112,6 +112,7 @@
 //   - The term and the candidate of a vote are two writes, #661. Here they are one write (stable.go).
 //   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (group_transport.go).
 //   - A candidate may keep a failed leader for ever, and refuse all pre-votes. Here it forgets that leader (group_vote.go).
+//   - A voter refuses a candidate that was added without its knowledge. Here a longer log gets the vote (group_vote.go).
 //   - A leadership transfer may never end, #696. The group then restarts raft (group_stuck.go).
 //   - An election never ends if a vote takes longer than its timeout. Here the timeout grows (group_timers.go).
 //   - A pipeline may wait for ever, #612. Here there is no pipeline (group_transport.go).

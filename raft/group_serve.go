@@ -90,14 +90,18 @@ func (g *Group) Deliver(request any) (any, error) {
 			deliver = run.deliverHeartbeat
 		}
 	case *hraft.RequestVoteRequest:
-		if err := g.mayElect(position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}); err != nil {
+		vote, end := *r, position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}
+		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
+		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
 		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
-		if err := g.mayElect(position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}); err != nil {
+		vote, end := *r, position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}
+		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
+		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
 		if err := run.forgetSilentLeader(); err != nil {
 			return nil, err
 		}

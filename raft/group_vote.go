@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -71,6 +72,19 @@ func (t *transport) deliverVote(request any) (any, error) {
 		g.goBackground(func() { t.standNext(rival.Term) })
 	}
 	return response, err
+}
+
+// asVoter returns the header with which raft gets the request of a candidate whose log has that end.
+//
+// raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that has
+// made it one, and it may be the only server that can lead (Raft thesis, §4.1). raft checks the ID, and votes for Addr.
+func (g *Group) asVoter(candidate hraft.RPCHeader, end position) hraft.RPCHeader {
+	members := g.Members()
+	voter := slices.IndexFunc(members, func(m Member) bool { return m.Voter })
+	if voter >= 0 && !hasVote(members, ServerID(candidate.ID)) && endOf(g.cfg.Log).below(end) {
+		candidate.ID = []byte(members[voter].Server)
+	}
+	return candidate
 }
 
 // forgetSilentLeader lets a candidate grant pre-votes after its leader has failed.

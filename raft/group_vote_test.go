@@ -153,3 +153,20 @@ func TestLoserOfACampaignGivesUpPreVotesIfItsDiskHangs(t *testing.T) {
 		}
 	})
 }
+
+// A voter that has missed a change of members must still elect the new one.
+func TestVoteForAnUnknownServerWithALongerLog(t *testing.T) {
+	n := newNode(t)
+	n.open()
+	g, _ := n.follower(t)
+	for _, last := range []uint64{2, 3} { // the voter's log ends at 2
+		r, err := g.Deliver(&hraft.RequestVoteRequest{RPCHeader: header("9.1"), Term: 5, LastLogTerm: 1, LastLogIndex: last, LeadershipTransfer: true})
+		must(t, err)
+		if granted := r.(*hraft.RequestVoteResponse).Granted; granted != (last == 3) {
+			t.Errorf("a log that ends at %d: granted is %v", last, granted)
+		}
+	}
+	if b, _ := g.cfg.Stable.state(); b.candidate != "9.1" {
+		t.Errorf("the stored vote is for %q", b.candidate)
+	}
+}

@@ -77,3 +77,20 @@ func TestMoveEndsWithABrokenLink(t *testing.T) {
 		return nil
 	})
 }
+
+// A voter has missed a move. The only replica that can lead is one that it does not know.
+func TestLaggingVoterElectsANewMember(t *testing.T) {
+	w, acked := newCluster(t, 5), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	first, lagging := w.machines[0], w.machines[1]
+	lagging.kill()
+	w.ok(first.node().Catalog.MoveReplicas(w.ctx, []cluster.Move{{Group: 1, Target: []uint64{1, 2, 4}}}), "move")
+	time.Sleep(15 * time.Second)
+	w.publishNamed(acked, "first")
+	first.kill()
+	lagging.start()
+	if leader := w.leader("a"); leader.id != 4 {
+		t.Errorf("node %d leads, want 4", leader.id)
+	}
+	w.recoversWith(acked)
+}
