@@ -154,7 +154,9 @@ func (g *Group) compareEnds(r *run) {
 		return
 	}
 	r.longest.Store(&end)
-	if from := g.committed() + 1; !canLead && hasVote(g.Members(), g.cfg.Server) && from >= s.answers[best].first {
+	a := s.answers[best]
+	votes := hasVote(g.Members(), g.cfg.Server) || hasVote(a.members, g.cfg.Server) // a truncation may have removed its vote
+	if from := g.committed() + 1; !canLead && votes && from >= a.first {
 		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.term, from, end.index) })
 	}
 }

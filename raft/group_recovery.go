@@ -173,6 +173,8 @@ func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.
 			return true
 		case from >= a.first && (len(a.Entries) == 0 || isLost(a.list()[0])):
 			return false
+		case from < a.first && !hasVote(a.members, server) && !a.leads: // a learner never sends its snapshot
+			return false
 		case from < a.first:
 			to := min(a.settled, s.group.cfg.Log.Bounds().End)
 			if _, err := s.group.recordsOf(s.ctx, server, max(offset, a.start), to, func(storage.Entry) {}); err != nil {

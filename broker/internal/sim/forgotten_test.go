@@ -106,6 +106,28 @@ func TestCorruptionAtTheStartOfEachCatalog(t *testing.T) {
 	w.recoversWith(acked)
 }
 
+// Only a learner has the result of a command, in its snapshot.
+func TestCatalogTakesTheSnapshotOfALearner(t *testing.T) {
+	w, acked := newCluster(t, 4), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.create(&adminv1.Stream{Name: "precious"})
+	w.publishNamed(acked, "first")
+	for range 3 { // each stop takes a snapshot, and trims the log to the one before
+		w.ok(w.machines[3].node().Disk.CatalogLog.Roll(), "roll")
+		w.machines[3].stop()
+		w.heal()
+		w.await("restart", time.Minute, w.settled)
+	}
+	w.cutAllPower()
+	for _, m := range w.machines[:3] {
+		m.corruptText("precious")
+	}
+	w.recoversWith(acked)
+	if n := len(w.leadersCatalog().Living()); n != 2 {
+		t.Errorf("%d streams, want 2", n)
+	}
+}
+
 // corruptLastWrite returns a world without power in which only node 1 has a good copy of the last record.
 func corruptLastWrite(t *testing.T, corrupt func(*machine, string)) (*world, ledger) {
 	w, acked := newCluster(t, 3), ledger{}
