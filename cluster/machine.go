@@ -240,6 +240,9 @@ var ErrCatalog = errors.New("cluster: the catalog cannot be read")
 
 // Apply implements raft.StateMachine.
 func (m *machine) Apply(e storage.Entry) any {
+	if e.Payload == nil && e.Records == 0 {
+		return nil // a lost entry of Raft itself: each command counts as a record
+	}
 	var cmd command
 	if m.broken == nil {
 		if m.broken = decode(e, &cmd); m.broken != nil {

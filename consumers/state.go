@@ -32,7 +32,7 @@ const (
 	opCommit    = 11
 )
 
-// State is what a partition remembers of its consumers. Only Apply and Restore change it.
+// State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
 type State struct {
 	last   uint64 // the last ID that was given out
 	byID   map[uint64]*Consumer
@@ -80,7 +80,14 @@ func (s *State) Consumers() []*Consumer {
 }
 
 // Used reports whether there ever was a consumer.
-func (s *State) Used() bool { return s.last > 0 }
+func (s *State) Used() bool { return s.last%idGap > 0 }
+
+// idGap is more IDs than the entries between two snapshots can give out.
+const idGap = 1 << 32
+
+// Skip takes the place of Apply for an entry that is lost. That entry may have given out IDs, so later consumers get IDs
+// that no stored command has. They miss their stored acks, but never get those of another consumer.
+func (s *State) Skip() { s.last += idGap }
 
 // Done returns how many records above the floor are done.
 func (c *Consumer) Done() (count uint64) {

@@ -19,6 +19,9 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 	p := m.Partition
 	if e.Payload == nil {
 		// The entry is damaged and there is no other copy. Its offsets stay. Its producers will get a sequence gap.
+		if a, ok := p.cfg.Attachment.(Skipper); ok && e.Records == 0 {
+			a.Skip()
+		}
 		p.mu.Lock()
 		p.setEndLocked(e)
 		p.mu.Unlock()

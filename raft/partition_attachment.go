@@ -24,6 +24,12 @@ type Attachment interface {
 	Restore(data []byte) error
 }
 
+// Skipper is an Attachment whose commands depend on earlier ones.
+type Skipper interface {
+	// Skip is called instead of Apply for an entry that may have been a control entry, and has no good copy.
+	Skip()
+}
+
 // Releaser is an Attachment that decides when a replica may give up its copy of records that are stored elsewhere (PartitionConfig.Older).
 type Releaser interface {
 	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for concurrent use. After an error

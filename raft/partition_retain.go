@@ -68,6 +68,12 @@ func (p *Partition) DeleteBelow(to storage.Offset) error {
 	if !p.IsLeader() {
 		return p.group.notLeader()
 	}
+	// Only a control entry says where the older records are. Without a snapshot, they would be lost with that entry.
+	if r := p.group.current(); r != nil && p.cfg.Older != nil {
+		if _, moved := p.cfg.Older.First(); moved {
+			p.group.takeSnapshot(r)
+		}
+	}
 	if _, err := p.group.Propose(context.Background(), encodeLogStart(to)).Wait(); err != nil {
 		return fmt.Errorf("raft: moving the log start of group %d to %d: %w", p.cfg.ID, to, err)
 	}

@@ -65,6 +65,13 @@ func (a *Partition) Apply(data []byte) error {
 	return a.state.Apply(data)
 }
 
+// Skip implements raft.Skipper.
+func (a *Partition) Skip() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.state.Skip()
+}
+
 // Snapshot implements raft.Attachment.
 func (a *Partition) Snapshot() []byte {
 	a.mu.Lock()

@@ -38,6 +38,9 @@ func (r *replicated) Apply(data []byte) error {
 	return r.Attached.Apply(data)
 }
 
+// Skip implements raft.Skipper.
+func (r *replicated) Skip() { r.Attached.Skip() }
+
 // Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any, before the consumers.
 func (r *replicated) Snapshot() []byte {
 	all := r.Attached.Snapshot()

@@ -48,6 +48,7 @@ type Waker interface {
 // Attachment is state that a part above keeps in the log of a partition: its consumers.
 type Attachment interface {
 	raft.Attachment
+	raft.Skipper
 	// Advanced is as in Waker.
 	Advanced()
 	// Opened says that the log can be written.
