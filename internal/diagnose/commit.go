@@ -17,7 +17,7 @@ const (
 	troubleHangs            // its disk hangs
 	troubleFull             // its disk is full
 	troubleBlank            // it is new, and there is no leader from which it could copy
-	troubleDoubt            // it may lack entries that it has acknowledged, and waits for a node that cannot answer
+	troubleDoubt            // it may lack entries that it has acknowledged, and no node that answers can end its doubt
 	troubleCopies           // it is new, or not open yet
 	troubleLags             // it lacks records that were committed some seconds ago
 	troubleStarting         // its node has not caught up since its start
@@ -65,7 +65,7 @@ func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
 		return troubleHangs
 	case n.Activity.GetDiskFull() && r.End != catalogEnd:
 		return troubleFull
-	case g.Leader == 0 && len(s.waitsFor(g, r)) > 0:
+	case g.Leader == 0 && (r.Undecided || len(s.waitsFor(g, r)) > 0):
 		return troubleDoubt
 	case r.Blank && g.Leader == 0:
 		return troubleBlank

@@ -85,7 +85,7 @@ func (st *Stream) groups(numbers []uint32) (all []*Group) {
 // adviseMending says what helps groups that cannot commit.
 func (s *Snapshot) adviseMending(f *Finding, streams []*Stream, groups []*Group) *Finding {
 	lost := func(g *Group) bool {
-		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool { return s.troubleOf(g, &r) != troubleBlank })
+		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool { return s.troubleOf(g, &r) != troubleBlank && !r.Undecided })
 		return 2*len(blank) >= len(g.voters())
 	}
 	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {

@@ -122,13 +122,16 @@ func (s *Snapshot) waitsFor(g *Group, r *Replica) (ids []string) {
 // explainDoubts says for which nodes the replicas in doubt wait.
 func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
 	var ids []string
+	undecided := false
 	for _, g := range groups {
 		for _, r := range g.Replicas {
-			ids = append(ids, s.waitsFor(g, &r)...)
+			ids, undecided = append(ids, s.waitsFor(g, &r)...), undecided || r.Undecided
 		}
 	}
 	if slices.Sort(ids); len(ids) > 0 {
 		f.because("The replicas wait for %s, which may have the only good copy.", nodeNames(slices.Compact(ids)))
+	} else if undecided {
+		f.because("All replicas have answered, and it is still unknown what the corrupt entries were. If that lasts, recover the partition.")
 	}
 }
 

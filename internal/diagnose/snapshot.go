@@ -144,8 +144,9 @@ type Replica struct {
 	Blank   bool   // it is open and does not vote, in a group that has had a leader. Only a leader can make it a voter
 	End     uint64 // the first offset that it lacks
 
-	Doubt   bool     // it may lack entries that it has acknowledged
-	Unheard []uint64 // the nodes for whose answer it waits because of that
+	Doubt     bool     // it may lack entries that it has acknowledged
+	Unheard   []uint64 // the nodes for whose answer it waits because of that
+	Undecided bool     // all have answered, and it still cannot tell what its corrupt entries were
 }
 
 // NewSnapshot joins the parts of a state. It leaves out a stream that was created or deleted between them.

@@ -47,6 +47,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 			}
 		}
 		r.Doubt, r.Unheard = p.Raft.Group().Doubt()
+		r.Undecided = p.Raft.Group().Undecided()
 		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)
 	}

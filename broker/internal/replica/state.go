@@ -38,8 +38,9 @@ type State struct {
 	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader, and not from older versions.
 	Learners []uint64 `json:"learners,omitempty"`
 	// Doubt and Unheard are the result of raft.Group.Doubt. Only in NodeStatus, and not from older versions.
-	Doubt   bool            `json:"doubt,omitempty"`
-	Unheard []raft.ServerID `json:"unheard,omitempty"`
+	Doubt     bool            `json:"doubt,omitempty"`
+	Unheard   []raft.ServerID `json:"unheard,omitempty"`
+	Undecided bool            `json:"undecided,omitempty"` // see raft.Group.Undecided
 }
 
 // ConfirmTime bounds the wait for a leader's confirmation. An election takes less.
