@@ -23,6 +23,9 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 	same := from - 1 // the logs are the same up to here
 	for from <= to {
 		a := s.ask(server, surveyRequest{from: from, to: to + 1})
+		if a != nil && a.end.term == term && from < a.first && !a.leads {
+			return s.skipToSnapshot(server, a.first-1, same)
+		}
 		// With the same last term, all answers are about the log of one leader.
 		if a == nil || a.end.term != term || len(a.Entries) == 0 || a.end.below(endOf(log)) && a.committed < to {
 			return fmt.Errorf("raft: %s cannot send entry %d of group %d now", server, from, g.cfg.ID)
@@ -57,6 +60,27 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 		from = same + 1
 	}
 	return nil
+}
+
+// skipToSnapshot continues the log with a hole, because a server has its entries up to last only as a snapshot and as
+// records. closeHoles and Repair then fetch these. Both logs are the same up to an index.
+func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error {
+	g := s.group
+	_, blob, err := s.askSnapshot(server, last)
+	switch end := endOf(g.cfg.Log); {
+	case blob == nil:
+		return err
+	case g.holds(blob.index, blob.term):
+		return g.saveSnapshot(blob)
+	case end.index > same && (end.term != blob.term || end.index >= blob.index):
+		if err := g.truncate(same + 1); err != nil {
+			return err
+		}
+	}
+	if err := g.cfg.Stable.advanceTerm(uint64(blob.term)); err != nil {
+		return err
+	}
+	return g.cfg.Log.AppendLost(storage.Entry{Index: blob.index, Term: blob.term, Base: blob.mark.end}, blob.index)
 }
 
 // appendCopies appends entries of a surveyResponse.

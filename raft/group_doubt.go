@@ -58,17 +58,14 @@ func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
 // That may last until an operator recovers the group.
 func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Load() }
 
-// NoteVanished tells a stopped replica that its log once had a committed entry beyond its end. The replica is then in
-// doubt. If the log certainly leads up to that entry, the missing ones become a hole, and so keep their offsets.
+// NoteVanished tells a stopped replica that its log once continued up to a committed entry. The replica is then in
+// doubt. The missing entries become a hole, and so keep their offsets.
 func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) error {
 	if missing := stable.missing(); missing != (position{}) && missing.index != unknownIndex {
 		return nil // the replica has truncated the log itself, or is new
 	}
 	if err := stable.NoteTorn(); err != nil {
 		return err
-	}
-	if b := log.Bounds(); b.Last == 0 || b.LastTerm != committed.Term && max(b.CommitHint, newestSnapshot(log)) < b.Last {
-		return nil
 	}
 	if err := log.AppendLost(committed, committed.Index); !errors.Is(err, storage.ErrSequence) {
 		return err
@@ -156,7 +153,7 @@ func (g *Group) compareEnds(r *run) {
 	r.longest.Store(&end)
 	a := s.answers[best]
 	votes := hasVote(g.Members(), g.cfg.Server) || hasVote(a.members, g.cfg.Server) // a truncation may have removed its vote
-	if from := g.committed() + 1; !canLead && votes && from >= a.first {
+	if from := g.committed() + 1; !canLead && votes {
 		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.term, from, end.index) })
 	}
 }

@@ -189,12 +189,8 @@ func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.
 // takeSnapshot gets a snapshot that covers a hole from a server, with the entries up to it.
 func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (taken bool, err error) {
 	g := s.group
-	a := s.ask(server, surveyRequest{from: damage.EndIndex, to: damage.EndIndex, snapshot: true})
-	if a == nil || len(a.snapshot) == 0 {
-		return false, nil
-	}
-	blob, err := decodeSnapshot(a.snapshot)
-	if err != nil {
+	a, blob, err := s.askSnapshot(server, damage.EndIndex-1)
+	if blob == nil {
 		return false, err
 	}
 	h := describeHole(g.cfg.Log, damage)
@@ -207,8 +203,25 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 		}
 	}
 	g.logger.Info("the replica takes the state after corrupt entries from another node", zap.String("server", string(server)))
-	err = g.cfg.Log.SaveSnapshot(storage.Snapshot{Index: blob.index, Term: blob.term, Offset: blob.mark.end, Data: a.snapshot})
+	err = g.saveSnapshot(blob)
 	return err == nil, err
+}
+
+// askSnapshot returns a snapshot of a server that includes an entry, or nil.
+func (s *survey) askSnapshot(server ServerID, i storage.Index) (*surveyResponse, *snapshotBlob, error) {
+	a := s.ask(server, surveyRequest{from: i + 1, to: i + 1, snapshot: true})
+	if a == nil || len(a.snapshot) == 0 {
+		return nil, nil, nil
+	}
+	blob, err := decodeSnapshot(a.snapshot)
+	if err != nil {
+		return nil, nil, err
+	}
+	return a, blob, nil
+}
+
+func (g *Group) saveSnapshot(blob *snapshotBlob) error {
+	return g.cfg.Log.SaveSnapshot(storage.Snapshot{Index: blob.index, Term: blob.term, Offset: blob.mark.end, Data: blob.encode()})
 }
 
 // neverAcknowledged reports whether a corrupt entry, of which no replica has a good copy, was not committed: fewer than

@@ -66,9 +66,14 @@ type Repaired struct {
 func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause func(bytes int64) error) (Repaired, error) {
 	b := g.cfg.Log.Bounds()
 	deleted := damage.EndIndex <= b.First && (damage.End <= b.Start || damage.End == damage.Start)
-	// The entries may also have been repaired meanwhile, or cut off and sent again by the leader.
-	if deleted || damage.FirstIndex > b.Last || g.cfg.Log.Scan(damage.FirstIndex, damage.EndIndex-1, func(storage.Entry) error { return nil }) == nil {
-		return Repaired{Repaired: storage.Repaired{First: damage.FirstIndex, EndIndex: damage.EndIndex, Base: damage.Start, End: damage.End}}, nil
+	gone := storage.Repaired{First: damage.FirstIndex, EndIndex: damage.EndIndex, Base: damage.Start, End: damage.End}
+	if deleted || damage.FirstIndex > b.Last {
+		return Repaired{Repaired: gone}, nil
+	}
+	if g.cfg.Log.Scan(damage.FirstIndex, damage.EndIndex-1, func(storage.Entry) error { return nil }) == nil {
+		// closeHoles has fetched the entries meanwhile, or the leader has sent them again.
+		gone.Filled = []storage.Range{{FirstIndex: damage.FirstIndex, EndIndex: damage.EndIndex, Start: damage.Start, End: damage.End}}
+		return Repaired{Repaired: gone}, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -244,7 +244,8 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 	return nil
 }
 
-// payload reads the payload of one entry; nil if it is lost. If this replica no longer leads, the log may already have a different entry at that index.
+// payload reads the payload of one entry; nil if it is lost. If this replica no longer leads, the log may already
+// have a different entry at that index.
 func (t *transport) payload(l *hraft.Log) ([]byte, error) {
 	e, err := t.group.logs.entry(storage.Index(l.Index))
 	if err == nil && uint64(e.Term) != l.Term {

@@ -146,6 +146,7 @@ func (l *Log) create() error {
 // load sets the state to that of m, as if nothing had been written after it.
 func (l *Log) load(m *manifest) {
 	l.manifest = *m
+	l.files.Store(m.nextFile)
 	l.head, l.tail, l.start, l.commit = m.head, m.head, m.start, m.commit
 	l.snapshots = append([]SnapshotInfo(nil), m.snapshots...)
 	for i := range m.segments {

@@ -3,21 +3,24 @@ package disk
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // commitsFile notes how far the log of each partition was committed. It reveals a log whose end has vanished without a
-// trace, or that was put back from a copy. It is overwritten in place and not synced: with an older note, or without
-// one, the node only notices less. It has one record for each partition, little-endian:
+// trace, or that was put back from a copy. It is overwritten in place and rarely synced: with an older note, or
+// without one, the node only notices less. It has one record for each partition, little-endian:
 //
-//	Group u64 | Generation u64 | Index u64 | Term u64 | End u64 | CRC-32 u32
+//	Group u64 | Generation u64 | Index u64 | Term u64 | End u64 | Files u64 | CRC-32 u32
 const (
 	commitsFile = "partitions.seen"
-	commitBytes = 5*8 + 4
+	commitBytes = 6*8 + 4
 )
 
 // Commit is a committed entry of a partition.
@@ -26,6 +29,7 @@ type Commit struct {
 	Index             storage.Index
 	Term              storage.Term
 	End               storage.Offset // after its last record
+	Files             uint64         // storage.Log.FileCount after the commit
 }
 
 // ReadCommits returns the intact records that WriteCommits has stored.
@@ -49,7 +53,7 @@ func encodeCommits(all []Commit) []byte {
 	b := make([]byte, 0, commitBytes*len(all))
 	for _, c := range all {
 		from := len(b)
-		for _, v := range []uint64{c.Group, c.Generation, uint64(c.Index), uint64(c.Term), uint64(c.End)} {
+		for _, v := range []uint64{c.Group, c.Generation, uint64(c.Index), uint64(c.Term), uint64(c.End), c.Files} {
 			b = binary.LittleEndian.AppendUint64(b, v)
 		}
 		b = binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b[from:]))
@@ -57,8 +61,20 @@ func encodeCommits(all []Commit) []byte {
 	return b
 }
 
-// WriteCommits replaces the note.
-func (d *Dir) WriteCommits(all []Commit) error { return d.overwrite(commitsFile, encodeCommits(all)) }
+// OldLog returns the error for a log that has a lower count of files than its note.
+func (d *Dir) OldLog(dir string) error {
+	reason := fmt.Sprintf("%s is an old copy, and may have records that were erased since. Put the newest files back, "+
+		"or replace the node. If you have restored this partition on all nodes, remove %s", dir, commitsFile)
+	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
+}
+
+// WriteCommits replaces the note. With sync, no earlier note returns after a power cut.
+func (d *Dir) WriteCommits(all []Commit, sync bool) error {
+	if sync {
+		return d.Replace(commitsFile, encodeCommits(all))
+	}
+	return d.overwrite(commitsFile, encodeCommits(all))
+}
 
 // overwrite writes a file in place, and does not sync it.
 func (d *Dir) overwrite(name string, b []byte) error {

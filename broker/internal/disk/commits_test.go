@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-var twoCommits = []Commit{{1, 2, 3, 4, 5}, {6, 7, 8, 9, 10}}
+var twoCommits = []Commit{{1, 2, 3, 4, 5, 6}, {7, 8, 9, 10, 11, 12}}
 
 func TestCorruptCommitIsIgnored(t *testing.T) {
 	for i := range commitBytes {

@@ -253,6 +253,11 @@ func (rs *Replicas) openLog(p *Partition, votes *raft.Stable, log *zap.Logger) (
 		return nil, errNotCaughtUp
 	case votes.Voted():
 		return nil, rs.disk.Data.Missing(dir, fmt.Sprintf("stream %q, partition %d", p.Stream().Name, p.Number))
+	case slices.Contains(p.opened.Joining, rs.Identity.Node):
+		// A note about an earlier replica here would make the new log pass for an old copy.
+		if err := rs.noteCommits(true); err != nil {
+			return nil, err
+		}
 	}
 	return rs.disk.OpenLog(disk.LogOptions{
 		Dir: dir, Group: p.Group, Votes: votes, Replicated: len(p.Stream().Partitions[p.Number].Nodes) > 1,

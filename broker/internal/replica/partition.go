@@ -24,7 +24,7 @@ type Partition struct {
 	opened   cluster.Partition              // as the catalog had it when the replica was opened; a recovery opens it again
 	Upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
 	Wakers   []Waker                        // what Listener.Wakers has returned
-	noted    disk.Commit                    // only NoteCommits uses it
+	noted    disk.Commit                    // see commitNote
 	verified verification
 	Gone     atomic.Bool
 	Moved    atomic.Bool // it is gone because its replicas are on other nodes

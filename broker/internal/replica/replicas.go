@@ -26,7 +26,7 @@ type Replicas struct {
 	MoveRate    *raft.Throttle // of what goes to new replicas
 	Partitions  Set
 	Hooks       Hooks
-	lastRun     sync.Map      // group → disk.Commit, until the replica is opened
+	note        commitNote
 	verifying   sync.Mutex    // one replica is verified at a time
 	damageFound chan struct{} // wakes RepairDamage
 

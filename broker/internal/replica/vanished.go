@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"slices"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -17,51 +18,71 @@ import (
 
 const noteCommitsEvery = 500 * time.Millisecond
 
+// commitNote is the state of that note.
+type commitNote struct {
+	lastRun sync.Map // group → disk.Commit, until the replica is opened
+
+	mu      sync.Mutex // held while the file changes; guards written and Partition.noted
+	written int        // how many records the file has; -1 after an error
+}
+
 // ReadCommits reads the note of the last run. The node calls it before it opens a partition.
 func (rs *Replicas) ReadCommits() {
 	for _, c := range rs.disk.Data.ReadCommits() {
-		rs.lastRun.Store(c.Group, c)
+		rs.note.lastRun.Store(c.Group, c)
 	}
 }
 
 // NoteCommits keeps the note current until the node stops.
 func (rs *Replicas) NoteCommits() {
-	written := 0 // how many records the file has
 	for running := true; running; {
 		running = rs.Pause(noteCommitsEvery)
-		all, changed := rs.Partitions.All(), false
-		for _, p := range all {
-			if i := p.Raft.Group().Applied(); i != p.noted.Index {
-				e, _ := p.Raft.Log().Header(i) // zero if a snapshot has replaced it, and the manifest proves that
-				end := e.Base + storage.Offset(e.Records)
-				p.noted, changed = disk.Commit{Group: p.Group, Generation: uint64(p.opened.Generation), Index: i, Term: e.Term, End: end}, true
-			}
-		}
-		if !changed && written == len(all) {
-			continue
-		}
-		commits := make([]disk.Commit, 0, len(all))
-		for _, p := range all {
-			commits = append(commits, p.noted)
-		}
-		slices.SortFunc(commits, func(a, b disk.Commit) int { return cmp.Compare(a.Group, b.Group) })
-		if written = len(all); rs.disk.Data.WriteCommits(commits) != nil {
-			written = -1 // the logs report a disk that is full or fails
+		_ = rs.noteCommits(false) // the logs report a disk that is full or fails
+	}
+}
+
+// noteCommits notes the open partitions, and no others.
+func (rs *Replicas) noteCommits(durably bool) error {
+	rs.note.mu.Lock()
+	defer rs.note.mu.Unlock()
+	all, changed := rs.Partitions.All(), false
+	for _, p := range all {
+		if i := p.Raft.Group().Applied(); i != p.noted.Index {
+			e, _ := p.Raft.Log().Header(i) // zero if a snapshot has replaced it, and the manifest proves that
+			p.noted, changed = disk.Commit{Group: p.Group, Generation: uint64(p.opened.Generation), Index: i, Term: e.Term,
+				End: e.Base + storage.Offset(e.Records), Files: p.Raft.Log().FileCount()}, true
 		}
 	}
+	if !changed && !durably && rs.note.written == len(all) {
+		return nil
+	}
+	commits := make([]disk.Commit, 0, len(all))
+	for _, p := range all {
+		commits = append(commits, p.noted)
+	}
+	slices.SortFunc(commits, func(a, b disk.Commit) int { return cmp.Compare(a.Group, b.Group) })
+	err := rs.disk.Data.WriteCommits(commits, durably)
+	if rs.note.written = len(all); err != nil {
+		rs.note.written = -1
+	}
+	return err
 }
 
 // checkEnd compares a log that was just opened with the note of the last run.
 func (rs *Replicas) checkEnd(p *Partition, data *storage.Log, votes *raft.Stable, log *zap.Logger) error {
-	noted, _ := rs.lastRun.Load(p.Group)
+	noted, _ := rs.note.lastRun.Load(p.Group)
 	c, _ := noted.(disk.Commit)
-	if b := data.Bounds(); b.Last < c.Index && c.Generation == uint64(p.opened.Generation) && len(p.opened.Nodes) > 1 && votes.Voted() {
+	switch last := data.Bounds().Last; {
+	case last >= c.Index, c.Generation != uint64(p.opened.Generation), len(p.opened.Nodes) == 1, !votes.Voted():
+	case data.FileCount() < c.Files:
+		return rs.disk.Data.OldLog(disk.PartitionDir(p.Group))
+	default:
 		log.Error("the log ends before entries that it had committed: the replica gets them from another node. Check the disk",
-			zap.Uint64("index", uint64(b.Last)), zap.Uint64("committed", uint64(c.Index)))
+			zap.Uint64("index", uint64(last)), zap.Uint64("committed", uint64(c.Index)))
 		if err := raft.NoteVanished(data, votes, storage.Entry{Index: c.Index, Term: c.Term, Base: c.End}); err != nil {
 			return err
 		}
 	}
-	rs.lastRun.Delete(p.Group)
+	rs.note.lastRun.Delete(p.Group)
 	return nil
 }

@@ -118,14 +118,22 @@ func (w *world) eraseKey(key, text string) {
 		return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
 			Name: "a", Key: []byte(key), Before: &adminv1.EraseRecordsRequest_Next{Next: true}}))
 	}), "erase")
-	time.Sleep(2 * time.Minute)
+	w.await("erase", 2*time.Minute, func() error { return w.erased(text) })
+}
+
+// erased returns nil if stream a has no unfinished erasure, and no file has a text.
+func (w *world) erased(text string) error {
 	for _, m := range w.machines {
+		if p := m.replica(1, 0); p != nil && p.Erasures.Unfinished() {
+			return fmt.Errorf("node %d has not ended the erasure", m.id)
+		}
 		for _, name := range m.disk.Files().Files() {
-			if bytes.Contains(m.disk.Files().ReadFile(name), []byte(text)) || m.replica(1, 0).Erasures.Unfinished() {
-				w.t.Fatalf("node %d has not ended the erasure, or %s has the record", m.id, name)
+			if bytes.Contains(m.disk.Files().ReadFile(name), []byte(text)) {
+				return fmt.Errorf("%s of node %d has the erased record", name, m.id)
 			}
 		}
 	}
+	return nil
 }
 
 func TestErasurePassesALostValue(t *testing.T) {

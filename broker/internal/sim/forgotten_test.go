@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -85,6 +83,15 @@ func TestCorruptionOnEachNode(t *testing.T) {
 	for _, m := range w.machines {
 		if n := len(m.node().Catalog.State().Living()); n != 5 {
 			t.Errorf("node %d knows %d streams, want 5", m.id, n)
+		}
+		repairs := 0.0
+		for _, f := range must(m.node().Metrics.Gatherer().Gather()) {
+			if f.GetName() == "tidewire_repaired_ranges_total" {
+				repairs = f.Metric[0].Counter.GetValue()
+			}
+		}
+		if repairs == 0 {
+			t.Errorf("node %d has counted no repair", m.id)
 		}
 	}
 }
@@ -255,36 +262,6 @@ func TestLastWriteLostWithADisk(t *testing.T) {
 	w.checkLost(acked, "precious")
 }
 
-// zeroFrom kills the node, and overwrites its log with zeros from the entry with a text on.
-func (m *machine) zeroFrom(text string) {
-	m.kill()
-	f := m.entryWith(text)
-	b := m.disk.Files().ReadFile(f.file)
-	clear(b[f.position:])
-	m.disk.Files().WriteFile(f.file, b)
-}
-
-func TestVanishedEndOfALog(t *testing.T) {
-	w, acked := newCluster(t, 3), ledger{}
-	w.create(&adminv1.Stream{Name: "a"})
-	w.machines[2].stop()
-	w.publishNamed(acked, "first", "second")
-	time.Sleep(time.Second)
-	w.machines[0].kill()
-	w.machines[1].zeroFrom("first")
-	w.machines[1].start()
-	w.machines[2].start()
-	w.staysLeaderless(time.Minute)
-	w.recoversWith(acked)
-
-	w.publishNamed(acked, "third", "fourth")
-	time.Sleep(time.Second)
-	for _, m := range w.machines {
-		m.zeroFrom("third")
-	}
-	w.checkLost(acked, "third", "fourth")
-}
-
 func TestLastWriteLostEverywhere(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
@@ -328,19 +305,7 @@ func TestErasurePassesALostRecord(t *testing.T) {
 		m.corruptText("doomed")
 	}
 	w.checkLost(acked, "doomed secret")
-	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
-		_, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
-			Name: "a", Key: []byte("ann"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
-		return err
-	}), "erase")
-	time.Sleep(time.Minute)
-	for _, m := range w.machines {
-		for _, name := range m.disk.Files().Files() {
-			if bytes.Contains(m.disk.Files().ReadFile(name), []byte("secret")) || m.replica(1, 0).Erasures.Unfinished() {
-				t.Fatalf("node %d has not ended the erasure, or %s has the record", m.id, name)
-			}
-		}
-	}
+	w.eraseKey("ann", "secret")
 	w.checkLost(acked, "doomed secret")
 }
 
@@ -360,6 +325,16 @@ func TestProducerContinuesAfterALoss(t *testing.T) {
 	w.succeeds("publish", 20*time.Second, publishOne(c, "a"))
 }
 
+// awaitReplicas waits until the first stream has that many replicas, and does not move.
+func (w *world) awaitReplicas(count int) {
+	w.await("move", 10*time.Second, func() error {
+		if at := w.leadersCatalog().Streams[1].Partitions[0]; len(at.Nodes) != count || at.Target != nil {
+			return fmt.Errorf("the partition is at %+v", at)
+		}
+		return nil
+	})
+}
+
 // Nobody has read the corrupt records yet.
 func TestShrinkingKeepsTheGoodCopies(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
@@ -373,10 +348,7 @@ func TestShrinkingKeepsTheGoodCopies(t *testing.T) {
 	w.heal()
 	w.await("recovery", time.Minute, w.settled)
 	w.ok(w.machines[0].setReplicas("a", 1), "shrink")
-	time.Sleep(10 * time.Second)
-	if at := w.leadersCatalog().Streams[1].Partitions[0]; len(at.Nodes) != 1 {
-		t.Fatalf("the stream has not shrunk: %+v", at)
-	}
+	w.awaitReplicas(1)
 	w.recoversWith(acked)
 }
 
@@ -426,12 +398,12 @@ func TestStreamWithALostRecordGrows(t *testing.T) {
 	w.heal()
 	w.await("recovery", time.Minute, w.settled)
 	w.ok(m.setReplicas("a", 3), "grow")
-	time.Sleep(10 * time.Second)
+	w.awaitReplicas(3)
 	w.checkLost(acked, "doomed")
 }
 
 // While a stream grows from one replica, only a learner may have the good copy.
-func goodCopyOnALearner(t *testing.T, corrupt string) {
+func goodCopyOnALearner(t *testing.T, settled bool, corrupt ...string) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a", Replicas: 1})
 	voter := w.leader("a")
@@ -441,14 +413,22 @@ func goodCopyOnALearner(t *testing.T, corrupt string) {
 	if g := voter.replica(1, 0).Raft.Group(); !g.OnlyVoter() || len(g.Members()) != 3 {
 		t.Fatalf("members %v, want one voter and two learners", g.Members())
 	}
-	w.publishNamed(acked, "record-1", "record-2")
+	w.publishNamed(acked, "record-1", "record-2", "record-3")
+	if settled && !must(w.machines[(voter.id+1)%3].replica(1, 0).Raft.SettleBelow(3, false)) {
+		t.Fatal("the learner still has the entries")
+	}
 	voter.cutPower()
-	voter.corruptHeader(corrupt)
+	for _, text := range corrupt {
+		voter.corruptHeader(text)
+	}
 	w.recoversWith(acked)
 }
 
-func TestLearnerRepairsAnEntry(t *testing.T)      { goodCopyOnALearner(t, "record-1") }
-func TestLearnerRepairsTheLastWrite(t *testing.T) { goodCopyOnALearner(t, "record-2") }
+func TestLearnerRepairsAnEntry(t *testing.T)      { goodCopyOnALearner(t, false, "record-1") }
+func TestLearnerRepairsTheLastWrite(t *testing.T) { goodCopyOnALearner(t, false, "record-3") }
+
+func TestSettledLearnerRepairsTheLastWrite(t *testing.T) { goodCopyOnALearner(t, true, "record-3") }
+func TestSettledLearnerRepairsBoth(t *testing.T)         { goodCopyOnALearner(t, true, "record-3", "record-1") }
 
 // A leader stands still while its partition moves away, and then partly back. It takes a new replica for its old voter.
 func TestNewReplicaRefusesARemovedLeader(t *testing.T) {

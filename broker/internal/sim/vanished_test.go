@@ -1,0 +1,136 @@
+//go:build sim
+
+package sim
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// zeroFrom kills the node, and overwrites its log with zeros from the entry with a text on.
+func (m *machine) zeroFrom(text string) {
+	m.kill()
+	m.zero(m.entryWith(text))
+}
+
+func (m *machine) zero(f frame) {
+	b := m.disk.Files().ReadFile(f.file)
+	clear(b[f.position:])
+	m.disk.Files().WriteFile(f.file, b)
+}
+
+func TestVanishedEndOfALog(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.machines[2].stop()
+	w.publishNamed(acked, "first", "second")
+	time.Sleep(time.Second)
+	w.machines[0].kill()
+	w.machines[1].zeroFrom("first")
+	w.machines[1].start()
+	w.machines[2].start()
+	w.staysLeaderless(time.Minute)
+	w.recoversWith(acked)
+
+	w.publishNamed(acked, "third", "fourth")
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.zeroFrom("third")
+	}
+	w.checkLost(acked, "third", "fourth")
+}
+
+// The logs end with an entry that they do not know to be committed, and the vanished entries have a later term.
+func TestVanishedEndAcrossAnElection(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "first", "second")
+	leader := w.leader("a")
+	w.ok(leader.replica(1, 0).Raft.Group().Transfer(w.ctx, w.machines[leader.id%3].node().Self), "transfer")
+	w.publishNamed(acked, "third")
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.zeroFrom("second")
+	}
+	w.checkLost(acked, "second", "third")
+}
+
+func TestWholeLogVanishes(t *testing.T) {
+	for _, victims := range []int{2, 3} {
+		w, acked := newCluster(t, 3), ledger{}
+		w.create(&adminv1.Stream{Name: "a"})
+		w.publishNamed(acked, "first")
+		time.Sleep(time.Second)
+		for _, m := range w.machines[:victims] {
+			m.kill()
+			m.zero(m.frames("partitions/")[0])
+		}
+		w.checkLost(acked, namesOf(acked)[:victims-2]...)
+	}
+}
+
+// The copy has a record that was erased since, and no replica remembers an erasure that has ended.
+func TestOldPartitionDirectoryIsRefused(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	for _, key := range []string{"ann", "bob"} {
+		must(w.connect().Publish(w.ctx, client.Message{Subject: "a", Key: []byte(key), Value: []byte("secret of " + key)}))
+	}
+	w.publishNamed(acked, "kept")
+	w.eraseKey("ann", "secret of ann")
+	m := w.machines[0]
+	old := m.disk.Files().Image(1)
+	w.eraseKey("bob", "secret of bob")
+	m.stop()
+	for _, name := range m.disk.Files().Files() {
+		if strings.HasPrefix(name, "partitions/1/") {
+			m.disk.Files().Delete(name)
+		}
+	}
+	for _, name := range old.Files() {
+		if strings.HasPrefix(name, "partitions/1/") {
+			m.disk.Files().WriteFile(name, old.ReadFile(name))
+		}
+	}
+	refusals := 0
+	m.mayExit = func(err error) bool {
+		refusals++
+		return strings.Contains(err.Error(), "partitions/1 is an old copy")
+	}
+	m.start()
+	w.await("refusal", time.Minute, func() error {
+		if refusals < 10 {
+			return errors.Join(errors.New("the node runs on the old copy"), w.erased("secret"))
+		}
+		return nil
+	})
+	m.loseDisk()
+	w.recoversWith(acked)
+	w.ok(w.erased("secret"), "erase")
+}
+
+// The note about the earlier replica is not on the disk any more when the new log begins.
+func TestReturningReplicaIsNoOldCopy(t *testing.T) {
+	w, acked := newCluster(t, 4), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishMore(w.connect(), "a", 200, acked)
+	time.Sleep(time.Second)
+	m := w.machines[0]
+	m.disk.Files().WriteFile("partitions.seen", m.disk.Files().ReadFile("partitions.seen")) // as the kernel does in time
+	w.placeOn("a", 2, 3, 4)
+	w.ok(m.node().Catalog.MoveReplicas(w.ctx, []cluster.Move{{Group: 1, Target: []uint64{1, 2, 3}}}), "move")
+	for p := m.replica(1, 0); p == nil || p.Raft.Log().Bounds().Last == 0; p = m.replica(1, 0) {
+		time.Sleep(100 * time.Microsecond)
+	}
+	image := m.disk.Snapshot()
+	image.files = m.disk.Files().Image(0)
+	m.cutPower()
+	m.disk.Restore(image)
+	w.recoversWith(acked)
+}
