@@ -18,8 +18,9 @@ const (
 	LostToCorruption      LossCause = "corruption" // no replica has a good copy
 	LostInRecovery        LossCause = "partition-recovery"
 	LostInClusterRecovery LossCause = "cluster-recovery"
-	LostWithDisk          LossCause = "replaced-disk"   // it had the only replica
-	LostAtSource          LossCause = "source-recovery" // of a backup or a mirror
+	LostWithDisk          LossCause = "replaced-disk"     // it had the only replica
+	LostAtSource          LossCause = "source-recovery"   // of a backup or a mirror
+	LostCorruptAtSource   LossCause = "source-corruption" // before the backup from which the stream was restored
 )
 
 // Loss is the offsets [Start, End) of a partition, whose records are lost. They are never used again.
@@ -32,7 +33,7 @@ type Loss struct {
 	Dismissed bool      `json:"dismissed,omitempty"` // by an operator
 }
 
-// Skipped reports whether a recovery has skipped the offsets. Nobody knows how many of them had records.
+// Skipped reports whether a recovery or a restore has skipped the offsets. Nobody knows how many of them had records.
 func (l Loss) Skipped() bool { return l.Cause != LostToCorruption }
 
 // LossOf returns the loss that includes all offsets of [start, end), or nil.
@@ -73,13 +74,11 @@ func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) e
 	return err
 }
 
-// ReportCopiedGap ends the dismissal of the gap of NoteCopiedGap that has an offset, if there is one. It returns the
-// errors of NoteCorruption.
-func (c *Catalog) ReportCopiedGap(ctx context.Context, group, offset uint64) error {
-	if c.State().AllRead(FormatKnownLosses) != nil {
-		return nil
-	}
-	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: offset, End: offset + 1, Cause: LostAtSource}}})
+// ReportCopiedLoss records offsets that a restore has left free as an open loss.
+//
+// Errors: ErrUnsupported if the partition has too many losses; those of NoteCorruption.
+func (c *Catalog) ReportCopiedLoss(ctx context.Context, group, start, end uint64) error {
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource}}})
 	return err
 }
 
@@ -108,15 +107,16 @@ func (s *State) editPartition(group uint64, edit func(*Stream, *Partition) error
 const maxLosses = 32
 
 func noteLoss(s *State, cmd *command) (*State, error) {
-	return s.editPartition(cmd.Group, func(_ *Stream, p *Partition) error {
+	return s.editPartition(cmd.Group, func(st *Stream, p *Partition) error {
 		for _, l := range cmd.Losses {
 			switch {
+			case l.Start >= l.End:
 			case l.Cause == LostAtSource && !l.Dismissed:
-				p.Losses = slices.Clone(p.Losses)
-				if gap := p.LossOf(l.Start, l.End); gap != nil && gap.Cause == LostAtSource && l.Start < l.End {
-					gap.Dismissed = false
+				if !p.addCopied(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now}) {
+					detail := fmt.Sprintf("a partition takes at most %d losses from a backup", maxCopiedLosses)
+					return &StreamError{st.Name, 0, detail, ErrUnsupported}
 				}
-			case l.Start >= l.End || p.LossOf(l.Start, l.End) != nil:
+			case p.LossOf(l.Start, l.End) != nil:
 			case l.Cause == LostAtSource:
 				if len(p.Losses) < maxLosses {
 					p.addSkipped(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now, Dismissed: true})
@@ -142,6 +142,30 @@ func (p *Partition) addCorruption(l Loss) {
 	}
 	skipped := slices.DeleteFunc(slices.Clone(p.Losses), func(o Loss) bool { return !o.Skipped() })
 	p.Losses = sortedLosses(slices.Concat(skipped, corrupt, []Loss{l}))
+}
+
+// maxCopiedLosses is how many losses a restore can give a partition. Merging them would hide the records in between.
+const maxCopiedLosses = 256
+
+// addCopied adds an open loss from a backup, which takes in the skipped ranges that it overlaps. It returns false if
+// there is no room.
+func (p *Partition) addCopied(l Loss) bool {
+	var others []Loss
+	for _, o := range p.Losses {
+		if o.Skipped() && o.Start < l.End && l.Start < o.End {
+			l.Start, l.End = min(l.Start, o.Start), max(l.End, o.End)
+		} else {
+			others = append(others, o)
+		}
+	}
+	if len(others) >= maxCopiedLosses {
+		return false
+	}
+	if l.End-l.Start < recoveryStep/2 {
+		l.Cause = LostCorruptAtSource
+	}
+	p.Losses = sortedLosses(append(others, l))
+	return true
 }
 
 // addSkipped adds the offsets that a recovery has skipped. They replace the losses after the end of the survivor.

@@ -58,3 +58,17 @@ func TestRecoverySteps(t *testing.T) {
 	do(ErrChanged, command{Op: opDismissLoss, Losses: []Loss{{Start: 10, End: 11}}})
 	do(nil, command{Op: opDismissLoss, Losses: want})
 }
+
+func TestCopiedLossesAreBounded(t *testing.T) {
+	var p Partition
+	for range 2 { // a restore that is resumed repeats them
+		for i := range uint64(maxCopiedLosses + 1) {
+			if added := p.addCopied(Loss{Start: 10 * i, End: 10*i + 2, Cause: LostAtSource}); added != (i < maxCopiedLosses) {
+				t.Fatalf("loss %d: added is %t", i, added)
+			}
+		}
+	}
+	if len(p.Losses) != maxCopiedLosses || p.Span(0, 100) != 80 {
+		t.Errorf("%d losses, %d offsets", len(p.Losses), p.Span(0, 100))
+	}
+}

@@ -16,7 +16,8 @@ type Restore struct {
 	Runs      []byte `json:"runs"`
 	End       uint64 `json:"end,omitempty"`
 	Start     uint64 `json:"start,omitempty"`
-	Lost      uint64 `json:"lost,omitempty"`
+	LostStart uint64 `json:"lost_start,omitempty"`
+	LostEnd   uint64 `json:"lost_end,omitempty"`
 }
 
 // RestoreRecords implements adminv1.StreamServiceServer.
@@ -26,8 +27,11 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 		return nil, &failure{explain.NoCluster, "NO_RESTORE", codes.FailedPrecondition, "", "this node cannot restore records"}
 	case r.Id == 0:
 		return nil, badField("id", "is missing")
+	case r.LostStartOffset > 0 && r.LostEndOffset <= r.LostStartOffset:
+		return nil, badField("lost_end_offset", "must be above lost_start_offset")
 	}
-	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset, Lost: r.LostOffset})
+	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset,
+		LostStart: r.LostStartOffset, LostEnd: r.LostEndOffset})
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -22,19 +24,19 @@ func noteLosses(streams []backup.Stream, note func(string)) {
 	}
 }
 
-// restoreLosses has the restored stream with an id report the gaps of recoveries that st has reported.
-func (t *restoreTarget) restoreLosses(ctx context.Context, id uint64, st *backup.Stream) error {
+// restoreLosses makes the losses of st open losses of the restored stream. If the cluster cannot store one, that is only
+// a note, because the other records are still needed.
+func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream, st *backup.Stream, note func(string, ...any)) error {
 	for number, p := range st.Partitions {
 		for _, r := range p.Lost {
-			if !r.Skipped() {
-				continue
-			}
-			request := &adminv1.RestoreRecordsRequest{Id: id, Partition: uint32(number), LostOffset: r.End - 1}
+			request := &adminv1.RestoreRecordsRequest{Id: into.Id, Partition: uint32(number), LostStartOffset: r.First, LostEndOffset: r.End}
 			err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 				_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
 				return err
 			})
-			if err != nil {
+			if refusal := status.Convert(err); refusal.Code() == codes.FailedPrecondition {
+				note("readers of stream %s, partition %d, will pass some lost offsets without an error: %s", into.Name, number, refusal.Message())
+			} else if err != nil {
 				return adminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", number), err)
 			}
 		}

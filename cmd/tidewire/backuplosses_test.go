@@ -1,7 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -26,7 +29,7 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	defer conn.Close()
 	api := adminv1.NewStreamServiceClient(conn)
 	id := sure(api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "a", Restoring: true}})).Stream.Id
-	sure(api.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: id, EndOffset: 1e12, LostOffset: 1}))
+	sure(api.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: id, EndOffset: 1e12, LostEndOffset: 1e12}))
 	sure(api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "a"},
 		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}}))
 
@@ -53,6 +56,42 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	if got := removeQuestion(new(fromAdmin(described)), described, false); !strings.Contains(got, "Its 1 record ") {
 		t.Errorf("stream rm asks %q", got)
 	}
+}
+
+func TestRestoreReportsCorruptRecords(t *testing.T) {
+	t.Parallel()
+	dir, store := t.TempDir(), t.TempDir()
+	n := startNode(t, dir, true)
+	newCLI(t, n).pubs("a", "doomed one doomed two doomed")
+	stopNode(t, n)
+	segment := sure(filepath.Glob(filepath.Join(dir, "partitions", "1", "*.seg")))[0]
+	sure(0, os.WriteFile(segment, bytes.ReplaceAll(sure(os.ReadFile(segment)), []byte("doomed"), []byte("broken")), 0o640))
+	n = startNode(t, dir, true)
+	newCLI(t, n).says("backup create "+store, "offsets 2 to 2")
+	stopNode(t, n)
+
+	s := newSite(t, "")
+	s.says("backup restore "+store, "offsets 2 to 2")
+	s.pubs("a", "new")
+	for _, how := range []string{"--no-follow", "--as group --count 3", "--queue workers --count 3"} {
+		r := s.run(strings.Fields("sub a " + how)...)
+		if r.out != "one\ntwo\nnew\n" || strings.Count(r.err, "were corrupt") != 3 {
+			t.Errorf("%s: %+v", how, r)
+		}
+	}
+	s.says("partition losses a", "2 to 2", "source-corruption", "open")
+	if r := s.run("why", "-o", "wide"); !strings.Contains(r.out, "restored backup") {
+		t.Errorf("why: %+v", r)
+	}
+	s.says("partition dismiss a 0 --yes")
+	s.says("sub a --no-follow", "one\ntwo\nnew\n")
+
+	s.says("backup restore " + store + " --stream a --as empty --until 2001-01-01T00:00:00Z")
+	s.says("partition losses empty", "no known losses")
+
+	held := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 15}))
+	defer stopNode(t, held)
+	newCLI(t, held).says("backup restore "+store, "without an error", "cluster.max-format")
 }
 
 func TestSubPrintsALossOnce(t *testing.T) {

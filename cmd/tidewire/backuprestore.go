@@ -210,7 +210,7 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 		}
 		records, err := r.Restore(ctx, store)
 		if err == nil {
-			err = t.restoreLosses(ctx, into.Id, st)
+			err = t.restoreLosses(ctx, into, st, note)
 		}
 		if err != nil {
 			return out, t.incomplete(into.Name, err, len(streams) > 1)

@@ -24,7 +24,7 @@ type lostRangeJSON struct {
 	Partition uint32    `json:"partition" doc:"number of the partition"`
 	Start     uint64    `json:"start_offset" doc:"the first offset"`
 	End       uint64    `json:"end_offset" doc:"offset after the last one; after a recovery, not all of the offsets had records"`
-	Cause     string    `json:"cause" doc:"corruption, partition-recovery, cluster-recovery, replaced-disk, or source-recovery in a restored stream or a mirror"`
+	Cause     string    `json:"cause" doc:"corruption, partition-recovery, cluster-recovery or replaced-disk; in a copy also source-recovery or source-corruption"`
 	Time      time.Time `json:"time" doc:"when the cluster learned of the loss"`
 	Dismissed bool      `json:"dismissed" doc:"an operator has dismissed the loss"`
 }

@@ -61,12 +61,15 @@ func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 			st.Name, number, l.Start).
 			because("%s It continues at offset %d. Readers get DATA_LOSS at the offsets between, and Kafka readers wait there.", cause, l.End)
 	}
-	which := "the records"
+	which, cause := "the records", "They were corrupt, and no node had a good copy."
+	if l.Cause == "source-corruption" {
+		cause = "They were corrupt, so the restored backup lacks them. Readers get DATA_LOSS there, and Kafka readers wait."
+	}
 	if l.Partly {
 		which = "some records"
 	}
 	return found.add(LevelProblem, "records-lost", st.About(), "Stream %s, partition %d, has lost %s at offsets %d to %d.",
-		st.Name, number, which, l.Start, l.End-1).because("They were corrupt, and no node had a good copy.")
+		st.Name, number, which, l.Start, l.End-1).because("%s", cause)
 }
 
 func (f *Finding) adviseDismissal(stream string, partition int) {

@@ -40,7 +40,11 @@ type restoreAnswer struct {
 // Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
 func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	en := c.engine
-	if err := en.AllRead(cluster.FormatRestore); err != nil {
+	format := cluster.FormatRestore
+	if r.LostEnd > 0 {
+		format = cluster.FormatKnownLosses
+	}
+	if err := en.AllRead(format); err != nil {
 		return 0, err
 	}
 	st := en.Catalog.State().Streams[r.Stream]
@@ -149,8 +153,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
 		err = p.Raft.DeleteBelow(storage.Offset(r.Start))
 	}
-	if err == nil && r.Lost > 0 {
-		err = en.Catalog.ReportCopiedGap(ctx, p.Group, r.Lost)
+	if err == nil && r.LostEnd > 0 {
+		err = en.restoreLoss(ctx, p, r.LostStart, r.LostEnd)
 	}
 	return uint64(end), err
 }

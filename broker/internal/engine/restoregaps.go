@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,4 +26,39 @@ func (en *Engine) noteGaps(ctx context.Context, p *replica.Partition, runs []wir
 		at = max(at, run.Base)
 	}
 	return en.Catalog.NoteCopiedGap(ctx, p.Group, at, end)
+}
+
+// restoreLoss makes the offsets [start, end) an open loss, as far as p has them.
+func (en *Engine) restoreLoss(ctx context.Context, p *replica.Partition, start, end uint64) error {
+	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
+		return p.NotLeader()
+	}
+	if start, end = max(start, p.Start()), min(end, p.High()); start >= end {
+		return nil
+	}
+	if err := checkNoRecords(p, start, end); err != nil {
+		return err
+	}
+	return en.Catalog.ReportCopiedLoss(ctx, p.Group, start, end)
+}
+
+// checkNoRecords returns an error if the local log has a record in [start, end), which a loss would hide from readers.
+func checkNoRecords(p *replica.Partition, start, end uint64) error {
+	r := p.Survey(max(start, uint64(p.Raft.LocalStart())), false)
+	defer r.Close()
+	for r.Position() < end {
+		found := false
+		chunk, err := r.Next(end, replica.ChunkBytes)
+		if err == nil {
+			err = chunk.Records(func(*replica.Record) { found = true })
+		}
+		if err != nil {
+			return err
+		}
+		if found {
+			return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+				"%v has records between the offsets %d and %d, so these cannot be a loss", p, start, end-1)}
+		}
+	}
+	return nil
 }

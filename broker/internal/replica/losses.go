@@ -63,6 +63,9 @@ func (p *Partition) LostSince(from storage.Offset) error {
 func (p *Partition) skippedError(from uint64, l cluster.Loss) error {
 	message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
 		p, l.Start, l.End)
+	if l.Cause == cluster.LostCorruptAtSource {
+		message = fmt.Sprintf("%v: offsets %d to %d were corrupt, so the restored backup lacks them", p, l.Start, l.End-1)
+	}
 	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Message: message}}
 }
 

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -174,5 +176,36 @@ func TestBackupsLearnOfErasure(t *testing.T) {
 	w.heal()
 	if later := w.savePartition(1).Removals; during == before || after == during || after == before || later != after {
 		t.Errorf("before %d, during %d, after %d, after a restart %d", before, during, after, later)
+	}
+}
+
+func TestRestoredLosses(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "b", Restoring: true})
+	time.Sleep(5 * time.Second)
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	w.ok(b.Append("b", nil, nil, nil, 1), "append")
+	run := wire.Run{Base: 5, Time: uint64(time.Now().UnixMilli()), Batches: b.Finish(0, false)}
+	lose := func(m *machine, start, end uint64) error {
+		return errorOf(m.node().Engine.As(auth.Identity{}).Restore(w.ctx,
+			admin.Restore{Stream: 1, Runs: run.AppendTo(nil), End: 1000, LostStart: start, LostEnd: end}))
+	}
+	for i := range uint64(256) {
+		w.ok(lose(w.machines[i%3], 2*i, 2*i+1), "restore a loss")
+	}
+	for _, m := range w.machines {
+		for want, err := range map[string]error{"has records": lose(m, 3, 8), "at most 256": lose(m, 900, 901)} {
+			if err == nil || !strings.Contains(err.Error(), want) || m.node().Engine.WireError(err).Code != wire.CodeUnsupported {
+				t.Errorf("node %d: got %v, want %q", m.id, err, want)
+			}
+		}
+	}
+	w.cutAllPower()
+	w.heal()
+	w.awaitFinding("tidewire partition dismiss b 0")
+	must(w.connect().FetchRuns(w.ctx, "b", 0, 5))
+	if _, err := w.connect().FetchRuns(w.ctx, "b", 0, 4); !errors.Is(err, client.ErrDataLoss) {
+		t.Errorf("a reader of a lost offset gets %v", err)
 	}
 }

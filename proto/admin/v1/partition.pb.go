@@ -211,7 +211,8 @@ type Loss struct {
 	StartOffset uint64 `protobuf:"varint,2,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
 	// The offset after the last one. After a recovery, nobody knows how many of the offsets had records.
 	EndOffset uint64 `protobuf:"varint,3,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
-	// "corruption", "partition-recovery", "cluster-recovery", "replaced-disk", or "source-recovery" in a restored stream or a mirror.
+	// "corruption", "partition-recovery", "cluster-recovery", or "replaced-disk". A restored stream or a mirror can also have
+	// "source-recovery" and "source-corruption".
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	// When the cluster learned of the loss.
 	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`

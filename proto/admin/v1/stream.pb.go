@@ -2092,9 +2092,11 @@ type RestoreRecordsRequest struct {
 	EndOffset uint64 `protobuf:"varint,4,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
 	// All records below this offset count as deleted by retention. Give it in the last call. 0: none.
 	StartOffset uint64 `protobuf:"varint,5,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
-	// An offset in a restored gap that a recovery of the source has left. The gap then counts as a loss that is not
-	// dismissed. 0: none.
-	LostOffset    uint64 `protobuf:"varint,6,opt,name=lost_offset,json=lostOffset,proto3" json:"lost_offset,omitempty"`
+	// The first offset of a range that the source has lost; see lost_end_offset.
+	LostStartOffset uint64 `protobuf:"varint,6,opt,name=lost_start_offset,json=lostStartOffset,proto3" json:"lost_start_offset,omitempty"`
+	// The offset after that range, which must have no record. The part of it that the partition has after this call becomes an
+	// open loss. This needs data format 16, and a partition takes at most 256 losses. 0: none.
+	LostEndOffset uint64 `protobuf:"varint,7,opt,name=lost_end_offset,json=lostEndOffset,proto3" json:"lost_end_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2164,9 +2166,16 @@ func (x *RestoreRecordsRequest) GetStartOffset() uint64 {
 	return 0
 }
 
-func (x *RestoreRecordsRequest) GetLostOffset() uint64 {
+func (x *RestoreRecordsRequest) GetLostStartOffset() uint64 {
 	if x != nil {
-		return x.LostOffset
+		return x.LostStartOffset
+	}
+	return 0
+}
+
+func (x *RestoreRecordsRequest) GetLostEndOffset() uint64 {
+	if x != nil {
+		return x.LostEndOffset
 	}
 	return 0
 }
@@ -2386,16 +2395,16 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x14ListErasuresResponse\x126\n" +
 	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12-\n" +
 	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\x12\x1a\n" +
-	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xbc\x01\n" +
+	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xef\x01\n" +
 	"\x15RestoreRecordsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04runs\x18\x03 \x01(\fR\x04runs\x12\x1d\n" +
 	"\n" +
 	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12!\n" +
-	"\fstart_offset\x18\x05 \x01(\x04R\vstartOffset\x12\x1f\n" +
-	"\vlost_offset\x18\x06 \x01(\x04R\n" +
-	"lostOffset\"7\n" +
+	"\fstart_offset\x18\x05 \x01(\x04R\vstartOffset\x12*\n" +
+	"\x11lost_start_offset\x18\x06 \x01(\x04R\x0flostStartOffset\x12&\n" +
+	"\x0flost_end_offset\x18\a \x01(\x04R\rlostEndOffset\"7\n" +
 	"\x16RestoreRecordsResponse\x12\x1d\n" +
 	"\n" +
 	"end_offset\x18\x01 \x01(\x04R\tendOffset2\xd6\a\n" +
