@@ -55,6 +55,11 @@ func (p *Partition) Span(start, end uint64) uint64 {
 	return count
 }
 
+// SkippedIn returns the number of offsets in [start, end) that Span leaves out.
+func (p *Partition) SkippedIn(start, end uint64) uint64 {
+	return end - min(start, end) - p.Span(start, end)
+}
+
 // NoteCorruption records that no replica has a good copy of the offsets [start, end).
 //
 // Errors: ErrUnknownStream; *NodeError with ErrUnsupported if a node is too old; errors of package raft.

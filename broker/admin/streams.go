@@ -75,8 +75,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	if partitions && st.Deleted == 0 {
 		for i, info := range s.cfg.Node.Partitions(st) {
 			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
-				SkippedOffsets: info.HighWatermark - min(info.Start, info.HighWatermark) - st.Partitions[i].Span(info.Start, info.HighWatermark),
-				StartOffset:    info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
+				SkippedOffsets: info.Skipped, StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
 		}
 		if st.Tiering != nil && s.cfg.ArchivedBytes != nil {
 			for i, size := range s.cfg.ArchivedBytes(st) {

@@ -40,14 +40,15 @@ type Partition struct {
 	LogStart      uint64 // offset of the first record that is still stored
 	HighWatermark uint64 // offset that the next record will get; readers see the records below it
 	Bytes         uint64 // disk space on the node that answered; each replica uses about as much
+	Skipped       uint64 // offsets from LogStart on that a recovery or a restore has skipped after a loss
 }
 
-// Records returns the number of offsets between the starts and ends of the partitions. That is the number of records,
-// unless compaction or an erasure has removed some, or a recovery has skipped offsets.
+// Records returns the number of records in the stream. It includes those that compaction or an erasure has removed from
+// the middle of a partition.
 func (s *Stream) Records() uint64 {
 	var n uint64
 	for _, p := range s.Partitions {
-		n += p.HighWatermark - p.LogStart
+		n += p.HighWatermark - p.LogStart - p.Skipped
 	}
 	return n
 }

@@ -753,6 +753,7 @@ func (c *Client) stream(info *wire.StreamInfo) Stream {
 			LogStart:      p.Start,
 			HighWatermark: p.HighWatermark,
 			Bytes:         p.Bytes,
+			Skipped:       p.Skipped,
 		}
 	}
 	return out

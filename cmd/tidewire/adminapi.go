@@ -247,7 +247,7 @@ func fromAdmin(s *adminv1.Stream) client.Stream {
 		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil}
 	for _, p := range s.PartitionStates {
 		st.Partitions = append(st.Partitions, client.Partition{Number: p.Number, Leader: p.Leader, Epoch: p.Epoch,
-			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes})
+			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes, Skipped: p.SkippedOffsets})
 	}
 	return st
 }
@@ -259,7 +259,6 @@ func adminJSON(s *adminv1.Stream) streamJSON {
 	out.KeepLatest, out.Sealed, out.Former = s.KeepLatest, s.Sealed, s.FormerSubjects
 	out.setTiering(s)
 	out.setIDWindow(s)
-	out.setSkipped(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
 		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())

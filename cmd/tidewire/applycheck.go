@@ -172,7 +172,7 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 	}
 	st := fromAdmin(now)
 	if s.Action == plan.Remove {
-		warning = removedRecords(&st, now, false)
+		warning = removedRecords(&st, archivedText(now), false)
 		if len(s.Consumers) > 0 {
 			warning = strings.TrimSpace(warning) + "\nThe positions of these consumers go with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
 		}

@@ -52,8 +52,10 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	s.says("partition losses closed", "dismissed")
 	s.says("sub closed --no-follow", "new")
 
+	s.says("stream ls -o yaml", "records: 1\n")
+	s.says("stream show a -o yaml", "records: 1\n")
 	described := sure(api.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})).Stream
-	if got := removeQuestion(new(fromAdmin(described)), described, false); !strings.Contains(got, "Its 1 record ") {
+	if got := removeQuestion(new(fromAdmin(described)), "", false); !strings.Contains(got, "Its 1 record ") {
 		t.Errorf("stream rm asks %q", got)
 	}
 }

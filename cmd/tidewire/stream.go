@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -96,19 +95,9 @@ func toJSON(st *client.Stream) streamJSON {
 		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted,
 		Records: st.Records(), Bytes: st.Bytes(), Unknown: unknown(st), Partitions: []partitionJSON{}}
 	for _, p := range st.Partitions {
-		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, 0, nil})
+		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, nil})
 	}
 	return out
-}
-
-// setSkipped leaves the offsets that recoveries have skipped out of the number of records. Only the admin API knows them.
-func (j *streamJSON) setSkipped(s *adminv1.Stream) {
-	for i, p := range s.GetPartitionStates() {
-		if i < len(j.Partitions) && p.SkippedOffsets <= j.Partitions[i].Next-j.Partitions[i].First {
-			j.Partitions[i].Skipped = p.SkippedOffsets
-			j.Records -= p.SkippedOffsets
-		}
-	}
 }
 
 // keepsOf is what a stream keeps, in words.
@@ -225,11 +214,11 @@ func (a *app) streamLsCommand() *cobra.Command {
 }
 
 // described returns the streams by their numbers, with what the native protocol does not tell. Without the admin API there is no answer.
-func (cn *connection) described(ctx context.Context, partitions bool) map[uint64]*adminv1.Stream {
+func (cn *connection) described(ctx context.Context) map[uint64]*adminv1.Stream {
 	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		for token := ""; ; {
-			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, ShowPartitions: partitions})
+			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
 			for _, st := range page.GetStreams() {
 				out[st.Id] = st
 			}
@@ -243,13 +232,11 @@ func (cn *connection) described(ctx context.Context, partitions bool) map[uint64
 
 func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams []client.Stream, names bool) error {
 	out := []streamJSON{}
-	maySkip := func(st client.Stream) bool { return st.Records() > math.MaxUint32 } // a recovery skips more offsets
-	described := cn.described(ctx, slices.ContainsFunc(streams, maySkip))
+	described := cn.described(ctx)
 	for i := range streams {
 		st := toJSON(&streams[i])
 		st.KeepLatest, st.Finished = described[st.ID].GetKeepLatest(), described[st.ID].GetRemovesFinished()
 		st.setIDWindow(described[st.ID])
-		st.setSkipped(described[st.ID])
 		out = append(out, st)
 	}
 	return v.print(out, func() {
@@ -268,19 +255,19 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
-			a.headed(streamRows(streams, out, described, v.wide()))
+			a.headed(streamRows(streams, described, v.wide()))
 		}
 	})
 }
 
-func streamRows(streams []client.Stream, shown []streamJSON, described map[uint64]*adminv1.Stream, wide bool) [][]string {
+func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, wide bool) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
 	}
 	for i := range streams {
 		st, more := &streams[i], described[streams[i].ID]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st, &shown[i]), bytesOf(st),
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
 			keepsOf(st, more.GetKeepLatest()) + untilFinished(more.GetRemovesFinished())}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))

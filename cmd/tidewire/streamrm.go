@@ -40,7 +40,7 @@ undelete brings the stream back. --purge removes the records now, which frees th
 				if err != nil {
 					return cn.noStream(c.Context(), "stream "+args[0]+" was not deleted", args[0], err)
 				}
-				if err := cn.confirm(c, st.Name, removeQuestion(&st, cn.describedStream(c.Context(), st.ID), purge), yes); err != nil {
+				if err := cn.confirm(c, st.Name, removeQuestion(&st, cn.archived(c.Context(), st.ID), purge), yes); err != nil {
 					return err
 				}
 				gone, err := cn.remove(c.Context(), &st, purge)
@@ -59,22 +59,22 @@ undelete brings the stream back. --purge removes the records now, which frees th
 	return c
 }
 
-// describedStream returns a stream as the admin API has it; nil if that does not answer.
-func (cn *connection) describedStream(ctx context.Context, id uint64) (st *adminv1.Stream) {
+// archived returns archivedText of a stream; nothing if the admin API does not answer.
+func (cn *connection) archived(ctx context.Context, id uint64) (text string) {
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})
-		st = got.GetStream()
+		text = archivedText(got.GetStream())
 		return err
 	})
-	return st
+	return text
 }
 
-func removeQuestion(st *client.Stream, described *adminv1.Stream, purge bool) string {
-	return fmt.Sprintf("Delete stream %s? %s", st.Name, removedRecords(st, described, purge))
+func removeQuestion(st *client.Stream, archived string, purge bool) string {
+	return fmt.Sprintf("Delete stream %s? %s", st.Name, removedRecords(st, archived, purge))
 }
 
 // removedRecords says what happens to the records of a stream that is deleted.
-func removedRecords(st *client.Stream, described *adminv1.Stream, purge bool) string {
+func removedRecords(st *client.Stream, archived string, purge bool) string {
 	how := "kept on disk for streams.delete-grace, 24 hours by default"
 	if purge {
 		how = "permanently removed now"
@@ -82,9 +82,7 @@ func removedRecords(st *client.Stream, described *adminv1.Stream, purge bool) st
 	if unknown(st) > 0 {
 		return fmt.Sprintf("Its records, whose number is not known at present, will be %s.", how)
 	}
-	counted := toJSON(st)
-	counted.setSkipped(described)
-	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(counted.Records, "record"), prose.Size(st.Bytes())+archivedText(described), how)
+	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
 }
 
 // remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise

@@ -79,7 +79,6 @@ func (cn *connection) addDetails(ctx context.Context, st *streamJSON) {
 		}
 		st.setTiering(got.GetStream())
 		st.setIDWindow(got.GetStream())
-		st.setSkipped(got.GetStream())
 		for i, p := range got.GetStream().GetPartitionStates() {
 			if i >= len(st.Partitions) || st.Replicas < 2 {
 				break
@@ -151,7 +150,7 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
 		{"keeps", keepsOf(st, j.KeepLatest) + untilFinished(j.Finished)},
-		{"records", recordsOf(st, j)},
+		{"records", recordsOf(st)},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
 	}
@@ -189,7 +188,7 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		if p.Leader != 0 {
 			leader = fmt.Sprintf("node %d %s", p.Leader, p.LeaderAddress)
 		}
-		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), prose.Count(p.HighWatermark - p.LogStart - j.Partitions[i].Skipped),
+		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), prose.Count(p.HighWatermark - p.LogStart - p.Skipped),
 			prose.Size(p.Bytes), strings.TrimSpace(leader)}
 		if p.Leader == 0 {
 			row = []string{row[0], "?", "?", "?", "?", leader}

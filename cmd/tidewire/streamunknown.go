@@ -22,8 +22,8 @@ func unknown(st *client.Stream) (n int) {
 	return n
 }
 
-func recordsOf(st *client.Stream, j *streamJSON) string { return asKnown(st, prose.Count(j.Records)) }
-func bytesOf(st *client.Stream) string                  { return asKnown(st, prose.Size(st.Bytes())) }
+func recordsOf(st *client.Stream) string { return asKnown(st, prose.Count(st.Records())) }
+func bytesOf(st *client.Stream) string   { return asKnown(st, prose.Size(st.Bytes())) }
 
 // asKnown is the sum of something over all partitions, as far as it is known.
 func asKnown(st *client.Stream, sum string) string {

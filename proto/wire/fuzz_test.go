@@ -96,12 +96,18 @@ func FuzzFrames(f *testing.F) {
 func FuzzBody(f *testing.F) {
 	for _, frame := range seedFrames(f) {
 		f.Add(uint8(frame.Op)|frame.Version<<7, frame.Body)
+		if frame.Op == OpTopology {
+			f.Add(uint8(0x7f), frame.Body)
+		}
 	}
 	f.Add(uint8(OpTopology), []byte{1, 0, 0x80, 0x80, 0x80, 0x80, 0x10})
 	f.Add(uint8(OpSub), append([]byte{1, 'a', 0, 0, 1, 0, 0xff, 1}, make([]byte, 255*3)...))
 	f.Fuzz(func(t *testing.T, op uint8, p []byte) { // the high bit of op is the version of the body
 		version := op >> 7
 		op &= 0x7f
+		if op == 0x7f { // no op has this number
+			op, version = uint8(OpTopology), 2
+		}
 		b := newBody(Op(op), version)
 		if b == nil {
 			return

@@ -125,6 +125,10 @@ var vectors = []vector{
 			Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, Start: 100, HighWatermark: 1140, Bytes: 65536, Replicas: NodeListOf(1, 2)}},
 		}},
 	}}},
+	{"topology_skipped", OpTopology, 1, &topologyBody{Topology{Version: 2, MapVersion: 12, Streams: []StreamInfo{{
+		ID: 5, Name: "a", MapVersion: 8, Replicas: 1, Subjects: []string{"a"},
+		Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, HighWatermark: 100, Replicas: NodeListOf(2), Skipped: 10}},
+	}}}}},
 	{"stream_create", OpCreate, 2, &createBody{CreateStream{
 		Name: "orders", Partitions: 4, Replicas: 3,
 		Retention: Retention{MaxAge: time.Hour, MaxBytes: 1 << 30, MaxRecords: 1_000_000}, Subjects: []string{"orders.*"},

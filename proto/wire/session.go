@@ -52,6 +52,9 @@ const (
 	// FeatureSettings tells a worker the stored settings of its queue (SETTINGS), and lets it change only some of them,
 	// with version 1 of CONSUME. If the queue has MaxDeliveries, the worker sends OutcomeBegun for every record.
 	FeatureSettings Features = 16384
+	// FeatureSkipped adds the number of skipped offsets of each partition to TOPOLOGY, in version 2 of its body.
+	// It needs FeatureReplicas.
+	FeatureSkipped Features = 32768
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

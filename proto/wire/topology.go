@@ -71,7 +71,7 @@ func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	Version    uint8  // version of the body: 0, or 1 with FeatureReplicas; set it before encoding and before decoding
+	Version    uint8  // version of the body: 0, 1 with FeatureReplicas, or 2 with FeatureSkipped; set it before encoding or decoding
 	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
@@ -150,6 +150,10 @@ func (d *decoder) retention() (r Retention) {
 // In version 1 of the body, this field follows:
 //
 //	replicas: uvarint count, uvarint…
+//
+// Version 2 adds:
+//
+//	Skipped uvarint
 type PartitionInfo struct {
 	Leader        uint64 // node id; 0 if none is known
 	Epoch         uint64 // leader epoch
@@ -158,6 +162,7 @@ type PartitionInfo struct {
 	Bytes         uint64 // on this node's disk; 0 if it holds no replica
 
 	Replicas NodeList // version 1: the nodes that have a replica
+	Skipped  uint64   // version 2: offsets in [Start, HighWatermark) that were skipped after a loss
 }
 
 // NodeList is a list of at most MaxReplicas node ids. Unlike a slice it can be compared with ==, and so can a PartitionInfo. The zero value
@@ -217,6 +222,9 @@ func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
 		if t.Version > 0 {
 			for _, p := range s.Partitions {
 				size += 1 + len(p.Replicas.uvarints)
+				if t.Version > 1 {
+					size += binary.MaxVarintLen64
+				}
 			}
 		}
 		if size >= topologyFrame && i+1 < len(t.Streams) {
@@ -253,6 +261,9 @@ func (s *StreamInfo) append(dst []byte, version uint8) []byte {
 		}
 		dst = binary.AppendUvarint(dst, uint64(len(p.Replicas.IDs())))
 		dst = append(dst, p.Replicas.uvarints...)
+		if version > 1 {
+			dst = binary.AppendUvarint(dst, p.Skipped)
+		}
 	}
 	return dst
 }
@@ -313,6 +324,9 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 		}
 		if version > 0 {
 			p.Replicas = NodeListOf(d.replicas()...)
+		}
+		if version > 1 {
+			p.Skipped = d.uvarint("skipped offsets")
 		}
 		s.Partitions = append(s.Partitions, p)
 	}

@@ -59,7 +59,7 @@ func (e loopListener) Changed(st *cluster.Stream) {
 // Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens a producer, because
 // OPEN refuses an older map.
 func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State) {
-	var frames [2][]byte // by version
+	var frames [3][]byte // by version
 	for version := range frames {
 		frames[version] = e.server.appendTopology(nil, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked)
 	}

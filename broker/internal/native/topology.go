@@ -76,10 +76,13 @@ func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, st
 
 // topologyVersion is the version of the TOPOLOGY frames that the client gets.
 func (s *session) topologyVersion() uint8 {
-	if s.knowsReplicas() {
+	switch {
+	case !s.knowsReplicas():
+		return 0
+	case s.features&wire.FeatureSkipped == 0:
 		return 1
 	}
-	return 0
+	return 2
 }
 
 func (srv *Server) appendTopology(b []byte, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {

@@ -18,6 +18,9 @@ import (
 // Span returns the number of offsets in [start, end) that no recovery has skipped.
 func (p *Partition) Span(start, end uint64) uint64 { return p.placed().Span(start, end) }
 
+// SkippedIn returns the number of offsets in [start, end) that Span leaves out.
+func (p *Partition) SkippedIn(start, end uint64) uint64 { return p.placed().SkippedIn(start, end) }
+
 // placed returns the partition as the catalog has it, or had it if the stream is deleted.
 func (p *Partition) placed() *cluster.Partition {
 	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
