@@ -60,7 +60,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 		c.budget = budget
 		wantsAll := base.CoversAll(p.Stream(), c.filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
-		before := s.Unfinished()
+		before := s.unacked()
 		few := before <= fewLeft && *budget > countBytes/2
 		readAll := few || p.Hides()
 		for _, r := range s.left {

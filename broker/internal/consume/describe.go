@@ -52,7 +52,15 @@ type State struct {
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
 	failure *consumers.Failure // of the oldest record of a queue that has failed
 	delays  bool               // it waits for the delays of records, and there may be some
+
+	skippedBelow, skippedAbove uint64 // offsets on each side of Floor that a recovery has skipped
 }
+
+// unacked is Unfinished without skipped offsets. It is valid only on the leader.
+func (s *State) unacked() uint64 { return s.Unfinished() - min(s.skippedAbove, s.Unfinished()) }
+
+// Passed returns how many records the consumer has passed, for measuring its speed. It is valid only on the leader.
+func (s *State) Passed() uint64 { return s.Floor - s.skippedBelow + s.Above }
 
 // routineBytes is countBytes for a routine request.
 const routineBytes = 1 << 20
@@ -145,16 +153,19 @@ func (a *Partition) States(name string) (all []State) {
 		}
 	}
 	for _, c := range found {
-		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
+		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
 			Start: start, High: high}}
+		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
+		for _, r := range c.Finished(c.Floor) {
+			s.Above += p.Span(r.Start, r.End)
+		}
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
 		}
 		s.Rejoining = c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
-		if records, first := p.Span(uint64(bounds.Start), uint64(bounds.End)), max(c.Floor, start); records > 0 && high > first {
-			left := high - first - min(s.Above, high-first)
-			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
+		if records := p.Span(uint64(bounds.Start), uint64(bounds.End)); records > 0 {
+			s.Bytes = uint64(float64(bounds.Bytes) * float64(s.unacked()) / float64(records))
 		}
 		if g := a.groups[c.Name]; g != nil {
 			for _, m := range g.members {

@@ -30,8 +30,8 @@ type consumerSample struct {
 
 // next returns the sample that follows s. known is false if s is no sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
-	afresh := !known || c.Unfinished() == 0
-	if finished := c.Floor + c.Above; afresh || finished != s.finished {
+	afresh := !known || c.unacked() == 0
+	if finished := c.Passed(); afresh || finished != s.finished {
 		s.finished, s.moved = finished, now
 	}
 	floor := c.Floor
@@ -90,7 +90,7 @@ func (p *pace) addProgress(all []State, now time.Time) {
 	defer p.mu.Unlock()
 	for i := range all {
 		c := &all[i]
-		finished := c.Floor + c.Above
+		finished := c.Passed()
 		for _, s := range p.samples {
 			if old, known := s.consumers[c.ID]; known {
 				c.Speed = float64(finished-min(finished, old.finished)) / replica.RateSeconds(s.at, now)

@@ -121,7 +121,7 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 			continue
 		}
 		for _, c := range consume.Of(p).States("") {
-			k, done, name := finisher{p, c.ID}, c.Floor+c.Above, consumerSeries(id, c.Name)
+			k, done, name := finisher{p, c.ID}, c.Passed(), consumerSeries(id, c.Name)
 			finished[k] = done
 			if before, known := m.finished[k]; known {
 				t.consumers[name] = count{amount: t.consumers[name].amount + float64(done-min(done, before)), seconds: seconds}

@@ -81,7 +81,7 @@ func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) 
 				if on.copied(p, node) {
 					continue
 				}
-				size, copied := on.progress(node)
+				size, copied := on.progress(p, node)
 				left.Replicas++
 				left.Bytes += size - copied
 			}
@@ -166,7 +166,7 @@ func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, o
 		if on.copied(p, node) {
 			continue
 		}
-		size, copied := on.progress(node)
+		size, copied := on.progress(p, node)
 		m.To = append(m.To, node)
 		m.Bytes += size
 		m.Copied += copied

@@ -130,7 +130,7 @@ func (g GroupReplicas) copied(p *cluster.Partition, node uint64) bool {
 }
 
 // progress returns the size of a new replica in bytes, and how many of them the node has.
-func (g GroupReplicas) progress(node uint64) (size, copied uint64) {
+func (g GroupReplicas) progress(p *cluster.Partition, node uint64) (size, copied uint64) {
 	var first, end uint64 // of the largest replica
 	for _, r := range g {
 		if r.Votes && r.Bytes >= size {
@@ -138,7 +138,7 @@ func (g GroupReplicas) progress(node uint64) (size, copied uint64) {
 		}
 	}
 	if r := g[node]; r.End > first && end > first { // by records, because the files of two replicas differ in size
-		copied = uint64(float64(size) * min(1, float64(r.End-first)/float64(end-first)))
+		copied = uint64(float64(size) * min(1, float64(p.Span(first, r.End))/float64(max(p.Span(first, end), 1))))
 	}
 	return size, copied
 }
