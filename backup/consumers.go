@@ -86,8 +86,8 @@ func (b *creator) readConsumed(ctx context.Context, jobs []*job) error {
 		}
 		for _, j := range jobs {
 			if now := marks[j.stream.ID]; j.number < len(now) && now[j.number].End > j.part.End {
-				b.Progress.Total.Add(int64(now[j.number].End - j.part.End))
 				j.part.End = now[j.number].End
+				j.estimate(j.from)
 			}
 		}
 	}

@@ -108,11 +108,9 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := each(ctx, 4*c.Parallel, jobs, (*job).reuse); err != nil {
 		return nil, err
 	}
-	total := int64(0)
 	for _, j := range jobs {
-		total += int64(j.part.End - min(j.from, j.part.End))
+		j.beginProgress()
 	}
-	c.Progress.Total.Store(total)
 	if err := b.readConsumed(ctx, jobs); err != nil {
 		return nil, err
 	}
@@ -217,6 +215,7 @@ func (b *creator) earlier(ctx context.Context) error {
 // job is the backup of one partition.
 type job struct {
 	*creator
+	jobProgress
 	stream *Stream
 	number int
 	part   *Partition
@@ -256,7 +255,6 @@ func (j *job) reuse(ctx context.Context) error {
 	}
 	if n := slices.IndexFunc(chunks, func(c Chunk) bool { return sizes[c.name(j.prefix)] != c.Bytes }); n >= 0 {
 		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
-		p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return n == 0 || r.First >= chunks[n-1].End })
 		chunks = chunks[:n]
 	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 { // an object does not say how many removals came before it
 		if chunks, err = j.leftOver(ctx, chunks, sizes, was.End); err != nil {
@@ -276,11 +274,16 @@ func (j *job) reuse(ctx context.Context) error {
 	if len(chunks)-small >= mostSmall {
 		chunks = chunks[:small]
 	}
-	p.Chunks = chunks
-	if n := len(chunks); n > 0 {
-		j.from = max(p.Start, chunks[n-1].End)
-	}
+	j.useChunks(chunks)
 	return j.reviewLosses(ctx)
+}
+
+// useChunks takes chunks of earlier backups, and has the job read what follows them.
+func (j *job) useChunks(chunks []Chunk) {
+	j.part.Chunks, j.from = chunks, j.part.Start
+	if n := len(chunks); n > 0 {
+		j.from = max(j.from, chunks[n-1].End)
+	}
 }
 
 // leftOver adds chunks that follow, and that a backup has left which did not end. It ignores those up to covered, where
@@ -455,6 +458,9 @@ func (j *job) read(ctx context.Context) error {
 			case wire.CodeDataLoss:
 				if at < p.End {
 					j.addLoss(missing)
+					if err := o.leaveOut(ctx, missing); err != nil {
+						return err
+					}
 				}
 				at = e.Value
 				continue
@@ -464,7 +470,6 @@ func (j *job) read(ctx context.Context) error {
 			return err
 		}
 		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
-			j.Progress.Total.Add(int64(got.HighWatermark - p.End))
 			p.End = got.HighWatermark
 		}
 		for i := range got.Runs {
@@ -472,10 +477,11 @@ func (j *job) read(ctx context.Context) error {
 				return err
 			}
 		}
-		j.Progress.Done.Add(int64(max(min(got.Next, p.End), at) - at))
 		at, skipped = max(at, got.Next), false
+		j.estimate(at)
 	}
 	j.from = p.End
+	j.estimate(p.End)
 	return o.flush(ctx, p.End)
 }
 
@@ -502,7 +508,7 @@ type output struct {
 	*job
 	buffer bytes.Buffer
 	w      *archive.Writer
-	last   uint64 // end of the last chunk
+	last   uint64 // where the next chunk begins
 }
 
 // add adds the batches of a run that have offsets in [from, End).
@@ -517,6 +523,8 @@ func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
 		rest = rest[len(b.Bytes):]
 		if offset += uint64(b.Span); offset <= from {
 			wanted.Base, wanted.Batches = offset, rest
+		} else {
+			o.copied += uint64(b.Count)
 		}
 	}
 	wanted.Batches = wanted.Batches[:len(wanted.Batches)-len(rest)]

@@ -117,6 +117,8 @@ type Partition struct {
 	Consumers []Consumer `json:"consumers,omitempty"`
 	// Removals is that of SavePartition in the admin API. It is like Stream.Removals, but also covers erasures.
 	Removals uint64 `json:"removals,omitempty"`
+	// Skipped is that of client.Partition. Only the progress of Create uses it.
+	Skipped uint64 `json:"-"`
 }
 
 // Range is the offsets [First, End).

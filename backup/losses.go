@@ -10,12 +10,12 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Skipped reports whether a range of Partition.Lost is the gap of a recovery. Corrupt ranges are much shorter.
-func (r Range) Skipped() bool { return r.End-r.First > math.MaxUint32 }
+// skipped reports whether a range of Partition.Lost is the gap of a recovery. Corrupt ranges are much shorter.
+func (r Range) skipped() bool { return r.End-r.First > math.MaxUint32 }
 
 // Loss describes a range of Partition.Lost.
 func (r Range) Loss() string {
-	if r.Skipped() {
+	if r.skipped() {
 		return fmt.Sprintf("any records at offsets %d to %d were lost with their replicas: the backup lacks them", r.First, r.End-1)
 	}
 	return fmt.Sprintf("offsets %d to %d are damaged, and no good copy exists: the backup lacks them", r.First, r.End-1)
@@ -24,7 +24,6 @@ func (r Range) Loss() string {
 // addLoss notes offsets that the cluster has lost, and names the earlier backup if that reaches into them.
 func (j *job) addLoss(r Range) {
 	j.part.Lost = append(j.part.Lost, r)
-	j.Progress.Total.Add(-int64(r.End - r.First))
 	text := j.where() + ": " + r.Loss()
 	if before := j.before[j.stream.ID]; before != nil && j.number < len(before.stream.Partitions) {
 		was := before.stream.Partitions[j.number]
@@ -35,22 +34,32 @@ func (j *job) addLoss(r Range) {
 	j.Note(text)
 }
 
-// reviewLosses drops the losses of the earlier backup that this one reads again, and the gaps that were dismissed since.
-func (j *job) reviewLosses(ctx context.Context) error {
-	var kept []Range
-	for _, r := range j.part.Lost {
-		if r.First >= j.from {
-			continue
-		}
-		if r.Skipped() {
-			if _, err := j.fetch(ctx, r.End-1); ignoreGone(err) != nil {
-				return err
-			} else if !errors.Is(err, client.ErrDataLoss) {
-				continue
-			}
-		}
-		kept = append(kept, r)
+// leaveOut ends the chunk before a loss, and begins the next one after it. Only a manifest lists losses, so a backup that
+// continues an interrupted one must stop using its chunks there, and find the loss itself.
+func (o *output) leaveOut(ctx context.Context, r Range) (err error) {
+	if o.w != nil {
+		err = o.flush(ctx, o.w.End())
 	}
-	j.part.Lost = kept
+	o.last = r.End
+	return err
+}
+
+// reviewLosses keeps the losses of the earlier backup as far as the cluster still reports them. The job reads again from
+// the first one that was repaired or dismissed.
+func (j *job) reviewLosses(ctx context.Context) error {
+	p := j.part
+	for _, r := range p.Lost {
+		if r.First >= j.from {
+			break
+		}
+		_, err := j.fetch(ctx, max(r.First, p.Start))
+		if ignoreGone(err) != nil {
+			return err
+		}
+		if e, ok := errors.AsType[*client.Error](err); !ok || e.Value < r.End {
+			j.useChunks(slices.DeleteFunc(p.Chunks, func(c Chunk) bool { return c.End > r.First }))
+		}
+	}
+	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End > j.from })
 	return nil
 }

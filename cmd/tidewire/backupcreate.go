@@ -294,7 +294,7 @@ func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
 		default:
 			for _, p := range st.Partitions[:want.Partitions] { // a newer partition has no record from before the backup began
-				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
+				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark, Skipped: p.Skipped})
 			}
 			return marks, nil
 		}
