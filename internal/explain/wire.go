@@ -34,10 +34,11 @@ var wireEntries = []Entry{
 		"The node is shutting down and accepts no new requests. Everything that it has acknowledged is on disk.",
 		"Wait until the node is back, or connect to another node. Clients do this by themselves."},
 	{Wire(10), "overloaded",
-		"A queue or memory limit of the node is reached, or its disk is almost full. " +
+		"A queue or memory limit of the node is reached, its disk is almost full, or it has not finished its start. " +
 			"The node refuses new requests and keeps all its data.",
 		"Wait for the delay that the error names, then try again. Clients do this by themselves. " +
-			"If the error remains, publish more slowly, read with fewer clients, or check the node's memory and disk."},
+			"If the error remains, read the node log, and check the node's memory and disk. " +
+			"Under load, publish more slowly or read with fewer clients."},
 	{Wire(11), "another cluster",
 		"The client asked for another cluster than the one that this node belongs to.",
 		"Check the address: --server, TIDEWIRE_SERVER or the context may name a node of another cluster. " +

@@ -211,9 +211,11 @@ var (
 	// errNobody refuses a client that has not shown who it is.
 	errNobody = &wire.Error{Code: wire.CodeAuth, Message: "this node has to know who you are: give the client a directory of certificates " +
 		"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)"}
-	// errNoRules refuses requests in a node of a cluster until its catalog is up to date.
+	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
+	// names no nodes and no cause.
 	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Message: "this node has just started and does not know yet who may do what: connect to another node, or again in a moment"}
+		Message: "this node cannot check permissions, because it has not caught up with a leader of the catalog since its start: " +
+			"try again, or use another node. If this lasts, start the nodes that are down, and read the node logs"}
 )
 
 // Identified returns an error if the node does not know who the client is, or if the client is another node.

@@ -1,6 +1,7 @@
 package access_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -90,6 +91,9 @@ func TestNoOldRules(t *testing.T) {
 	ops := &auth.Identity{Name: "ops", Method: "certificate"}
 	if err := starting.Authorize(new(access.Answers), ops, auth.ReloadConfig, ""); err != access.ErrNoRules {
 		t.Errorf("before the catalog is up to date: %v", err)
+	}
+	if text := access.ErrNoRules.Message; !strings.Contains(text, "node log") || strings.Contains(text, "just started") {
+		t.Errorf("the wait can last until an operator acts, but the node says %q", text)
 	}
 	starting.RulesKnown()
 	if err := starting.Authorize(new(access.Answers), ops, auth.ReloadConfig, ""); err != nil {
