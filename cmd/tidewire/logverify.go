@@ -20,8 +20,9 @@ verify reads all data. It checks the checksum of every frame, batch and snapshot
 from frame to frame, and that the offsets have no gaps. It reports damage with the file, the
 byte and the exact range of offsets.
 
-A torn tail is not damage. A crash in the middle of a write leaves one. It contains no
-acknowledged record, and the node removes it at the next start.
+A torn tail does not count as damage. A crash in the middle of a write leaves one, and the
+node removes it at the next start. It looks the same if the disk has destroyed the last
+acknowledged writes before a crash. The node then gets them back only from another replica.
 
 The output has one line for each log: its directory, its partition (stream/number), ok or
 the problem, the readable records and batches, the half-open range of offsets, the number of
@@ -121,7 +122,7 @@ func (a *app) sayVerified(r *inspect.Report) {
 		fmt.Fprintf(a.out, "%s: %s, %s\n", r.Log, state, r.Error)
 	}
 	if t := r.Torn; t != nil {
-		fmt.Fprintf(a.out, "               torn tail: %s at byte %s of %s are no whole write; nothing of it was acknowledged, the next start cuts it\n",
+		fmt.Fprintf(a.out, "               torn tail: %s at byte %s of %s are an unfinished or destroyed write; the next start removes them\n",
 			prose.Plural(t.Bytes, "byte"), prose.Count(t.Position), t.Path)
 	}
 	for _, d := range r.Damage {
