@@ -61,5 +61,8 @@ func (j *job) reviewLosses(ctx context.Context) error {
 		}
 	}
 	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End > j.from })
+	for _, r := range p.Lost {
+		j.Note(j.where() + ": " + r.Loss())
+	}
 	return nil
 }

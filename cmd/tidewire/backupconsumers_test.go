@@ -210,6 +210,7 @@ func TestBackupOfBusyWorkQueue(t *testing.T) {
 			t.Fatalf("%d jobs and %d results", m.Stream("JOBS").Records(), results)
 		}
 	}
+	s.says("backup restore "+store+" --stream JOBS --as early --until 2001-01-01T00:00:00Z", "cannot run again")
 }
 
 func TestBackupWithHeldBackFormat(t *testing.T) {

@@ -35,7 +35,7 @@ func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream,
 				return err
 			})
 			if refusal := status.Convert(err); refusal.Code() == codes.FailedPrecondition {
-				note("readers of stream %s, partition %d, will pass some lost offsets without an error: %s", into.Name, number, refusal.Message())
+				note("readers of stream %s, partition %d, will not be told of all its losses: %s", into.Name, number, refusal.Message())
 			} else if err != nil {
 				return adminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", number), err)
 			}

@@ -69,7 +69,9 @@ func TestRestoreReportsCorruptRecords(t *testing.T) {
 	segment := sure(filepath.Glob(filepath.Join(dir, "partitions", "1", "*.seg")))[0]
 	sure(0, os.WriteFile(segment, bytes.ReplaceAll(sure(os.ReadFile(segment)), []byte("doomed"), []byte("broken")), 0o640))
 	n = startNode(t, dir, true)
-	newCLI(t, n).says("backup create "+store, "offsets 2 to 2")
+	for range 2 {
+		newCLI(t, n).says("backup create "+store, "offsets 2 to 2")
+	}
 	stopNode(t, n)
 
 	s := newSite(t, "")
@@ -93,7 +95,7 @@ func TestRestoreReportsCorruptRecords(t *testing.T) {
 
 	held := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 15}))
 	defer stopNode(t, held)
-	newCLI(t, held).says("backup restore "+store, "without an error", "cluster.max-format")
+	newCLI(t, held).says("backup restore "+store, "will not be told", "cluster.max-format")
 }
 
 func TestSubPrintsALossOnce(t *testing.T) {

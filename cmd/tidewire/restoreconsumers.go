@@ -48,6 +48,10 @@ func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m 
 			acks = old.Stream(st.Name)
 			note("the consumers of stream %s get the acks of backup %s, the last one before --until; see --keep-acks", st.Name, old.ID)
 		}
+		if st.Consumed && !f.before.IsZero() && !m.EndsBefore(f.before) {
+			note("stream %s removes acked records, so backup %s lacks the jobs that were acked after --until, and they cannot run again; "+
+				"an earlier backup may have them", st.Name, m.ID)
+		}
 		if !st.AllConsumers && !f.noConsumers {
 			note("backup %s may lack consumers: those start as new", m.ID)
 		}
