@@ -85,6 +85,8 @@ func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 				}
 			}
 		}
+	} else if p := rs.Partitions.All()[Key{stream, 0}]; ok && p != nil && p.Joining.Load() { // the leader has not added it yet
+		ask = append(ask, rs.reachable(p.placed()))
 	}
 	if a := rs.avoided.Load(); a != nil && time.Now().Before(a.until) {
 		ask = slices.DeleteFunc(ask, func(s raft.ServerID) bool { return rs.AddressOf(s) == a.address })

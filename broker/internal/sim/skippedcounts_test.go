@@ -4,6 +4,7 @@ package sim
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -22,8 +23,11 @@ func TestCountsOmitSkippedOffsets(t *testing.T) {
 	if st := must(c.Stream(w.ctx, "a")); st.Records() != 15 {
 		t.Errorf("the Go client counts %d records", st.Records())
 	}
-	if n := must(w.connectNATS(w.addresses(natsPort, nil)).Stream(w.ctx, "a")).CachedInfo().State.Msgs; n != 15 {
-		t.Errorf("a NATS client counts %d messages", n)
+	for _, m := range w.machines[:3] { // two of them wait to join the partition
+		js := w.connectNATS(fmt.Sprint(m.ip, natsPort))
+		if n := must(js.Stream(w.ctx, "a")).CachedInfo().State.Msgs; n != 15 {
+			t.Errorf("a NATS client of node %d counts %d messages", m.id, n)
+		}
 	}
 	check := func(lag, above uint64) {
 		t.Helper()
