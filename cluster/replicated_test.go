@@ -106,12 +106,11 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	}
 	c.same(all...)
 	c.net.isolate("3.1", true)
-	away := all[2].Applied()
 	if _, err := all[0].PurgeStream(t.Context(), all[0].State().Stream("old").ID, WithForce()); err != nil {
 		t.Fatal(err)
 	}
-	made := 0
-	for log := all[0].cfg.Log; log.Bounds().First <= away; made++ { // until the log has dropped the entries that the node misses
+	made, purge := 0, all[0].State().Index
+	for log := all[0].cfg.Log; log.Bounds().First <= purge; made++ { // until only a snapshot has the purge
 		if _, err := all[0].CreateStream(t.Context(), StreamSpec{Name: fmt.Sprintf("s%d", made)}); err != nil {
 			t.Fatal(err)
 		}

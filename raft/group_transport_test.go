@@ -145,7 +145,7 @@ func TestTransportDoesPreVoteAndHasNoClose(t *testing.T) {
 	}
 }
 
-// scriptedPeers grants every request.
+// scriptedPeers grants every request, and answers no survey.
 type scriptedPeers struct {
 	NoPeers
 	calls atomic.Int32
@@ -158,6 +158,8 @@ func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader)
 		r.Granted = true
 	case *hraft.AppendEntriesResponse:
 		r.Success = true
+	case *surveyResponse: // an empty answer would say that the peer has no entries
+		return ErrNoPeer
 	}
 	return nil
 }

@@ -66,7 +66,8 @@ func TestClusterRepairsDamage(t *testing.T) {
 			return n.Manager.NoteDamage() == "damaged on disk and not served, the rest is: orders/0: offsets 7 to 7"
 		})
 	}
-	const lost = "Offsets 7 to 7 of stream orders, partition 0, are damaged on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. Check the disk."
+	const lost = "Offsets 7 to 7 of stream orders, partition 0, are damaged on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. " +
+		"A backup may have the records. When the applications have dealt with the loss: `tidewire partition dismiss orders 0`. Check the disk."
 	Eventually(t, "the status says what is lost", func() bool { return problems(t, nodes[2]) == lost })
 	if got := Expect(t, nodes[1], Figures{"tidewire_repaired_ranges_total": 2}); got["tidewire_damaged_ranges_total{by=check}"] < 3 {
 		t.Errorf("%v ranges were found", got["tidewire_damaged_ranges_total{by=check}"])
