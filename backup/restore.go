@@ -42,6 +42,19 @@ type Restoration struct {
 // ErrOtherRecords means that a stream that is being restored has records that are not those of the backup.
 var ErrOtherRecords = errors.New("the stream has other records than the backup")
 
+// Lineage returns a digest of what was removed from a stream of the backup, or lost. A restore may resume from another
+// backup only if that is the same. Otherwise it would keep erased records, or leave gaps that nobody reports.
+func (m *Manifest) Lineage(st *Stream) string {
+	b := fmt.Appendln(nil, m.Cluster, st.ID, st.Created, st.Removals)
+	for _, p := range st.Partitions {
+		if b = fmt.Appendln(b, p.Removals, p.Lost); st.KeepLatest > 0 { // compaction removes records without a count
+			b = fmt.Appendln(b, p.End)
+		}
+	}
+	sum := sha256.Sum256(b)
+	return sumOf(sum[:])
+}
+
 // Restore copies the records of one stream. If the stream has some of them, it continues there.
 func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records uint64, err error) {
 	if r.Parallel == 0 {

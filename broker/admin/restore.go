@@ -20,6 +20,9 @@ type Restore struct {
 	LostEnd   uint64 `json:"lost_end,omitempty"`
 }
 
+// lineageNote names the note with Stream.restore_lineage.
+const lineageNote = "restore.lineage"
+
 // RestoreRecords implements adminv1.StreamServiceServer.
 func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
 	switch {

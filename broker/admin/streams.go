@@ -45,6 +45,9 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	}
 	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
 	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
+	if st.Restoring {
+		p.RestoreLineage = st.Notes[lineageNote]
+	}
 	if rules := held.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
 	}
@@ -188,11 +191,15 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
+		notes := make(cluster.Notes)
 		if in.KafkaCompactDelete {
-			notes := cluster.Notes{cluster.KafkaPolicyNote: "compact,delete"}
-			maps.Copy(notes, spec.Notes)
-			spec.Notes = notes
+			notes[cluster.KafkaPolicyNote] = "compact,delete"
 		}
+		if in.RestoreLineage != "" {
+			notes[lineageNote] = in.RestoreLineage
+		}
+		maps.Copy(notes, spec.Notes)
+		spec.Notes = notes
 	}
 	if r.JetstreamConfig != "" {
 		if in.Mirror == nil {

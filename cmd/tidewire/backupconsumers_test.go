@@ -269,6 +269,23 @@ func TestResumedRestoreReplacesConsumers(t *testing.T) {
 	to.works("jobs", "b c")
 }
 
+func TestResumedRestoreKeepsNoErasedRecord(t *testing.T) {
+	t.Parallel()
+	from, to, store := newSite(t, ""), newSite(t, ""), t.TempDir()
+	from.pubs("jobs.ann", "secret")
+	from.pubs("jobs.bob", "kept")
+	from.pubs("orders", "o")
+	from.says("backup create " + store)
+	first := from.backups(store)[0].ID
+	sure(0, os.RemoveAll(sure(filepath.Glob(filepath.Join(store, "records", "*", "2")))[0]))
+	to.fails(1, []string{"backup", "restore", store}, "stream orders was not restored completely")
+	from.says("stream purge jobs --subject jobs.ann --yes")
+	from.says("backup create --full " + store)
+	to.fails(1, []string{"backup", "restore", store}, first, "stream rm jobs --purge")
+	to.says("stream rm jobs --purge --yes")
+	to.says("backup restore "+store, "restored stream jobs: 1 record")
+}
+
 func TestRestoreNATSConsumers(t *testing.T) {
 	t.Parallel()
 	from, to, store, ctx := newSite(t, ""), newSite(t, ""), t.TempDir(), t.Context()

@@ -194,7 +194,7 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	sealed := make(map[string]bool)
 	for i := range streams {
 		st := &streams[i]
-		into, err := t.create(ctx, st, f, plans[i].complete, note)
+		into, err := t.create(ctx, m, st, f, plans[i].complete, note)
 		if err != nil {
 			return out, err
 		}
@@ -313,12 +313,14 @@ func withoutInterest(settings string) (_ string, changed bool) {
 }
 
 // create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
-func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, allConsumers bool, note func(string, ...any)) (*adminv1.Stream, error) {
+func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoration, allConsumers bool,
+	note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
 		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
 	}
 	sealed := want.Sealed
+	want.RestoreLineage = m.Lineage(st) + " " + m.ID
 	want.Partitions, want.Restoring, want.Sealed, want.Mirror = uint32(len(st.Partitions)), true, false, nil
 	if f.as != "" {
 		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
@@ -364,6 +366,11 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	}
 	if !out.Restoring || out.Mirror != nil || int(out.Partitions) != len(st.Partitions) {
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
+	}
+	if lineage, id, known := strings.Cut(out.RestoreLineage, " "); known && lineage != m.Lineage(st) {
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
+			Err:  fmt.Errorf("an interrupted restore has filled it from backup %q, whose records differ from those of %s", id, m.ID),
+			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + want.Name + " --purge`"}
 	}
 	if _, interest := withoutInterest(out.NatsSettings); interest && !allConsumers {
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what,

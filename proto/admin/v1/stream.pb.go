@@ -89,8 +89,11 @@ type Stream struct {
 	IdWindow *durationpb.Duration `protobuf:"bytes,23,opt,name=id_window,json=idWindow,proto3" json:"id_window,omitempty"`
 	// Whether a Kafka client has set cleanup.policy=compact,delete. Set by the node. CreateStream takes it only with restoring.
 	KafkaCompactDelete bool `protobuf:"varint,24,opt,name=kafka_compact_delete,json=kafkaCompactDelete,proto3" json:"kafka_compact_delete,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// A text that the client of a restore chooses, so that it can tell from which backups it may resume. CreateStream takes
+	// it only with restoring. Empty after the restore.
+	RestoreLineage string `protobuf:"bytes,25,opt,name=restore_lineage,json=restoreLineage,proto3" json:"restore_lineage,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -289,6 +292,13 @@ func (x *Stream) GetKafkaCompactDelete() bool {
 		return x.KafkaCompactDelete
 	}
 	return false
+}
+
+func (x *Stream) GetRestoreLineage() string {
+	if x != nil {
+		return x.RestoreLineage
+	}
+	return ""
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -2229,7 +2239,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\a\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\b\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2261,7 +2271,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\x12)\n" +
 	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\x126\n" +
 	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\x120\n" +
-	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\"T\n" +
+	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\x12'\n" +
+	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
