@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"testing"
+
+	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 var twoCommits = []Commit{{1, 2, 3, 4, 5, 6}, {7, 8, 9, 10, 11, 12}}
@@ -14,6 +16,27 @@ func TestCorruptCommitIsIgnored(t *testing.T) {
 		if b[i] ^= 1; !slices.Equal(decodeCommits(b), twoCommits[1:]) {
 			t.Errorf("byte %d: got %v", i, decodeCommits(b))
 		}
+	}
+}
+
+// An older build does not keep the note current.
+func TestRollbackDropsTheCommits(t *testing.T) {
+	d := &Dir{Fs: crashfs.New()}
+	restart := func(err error) []Commit {
+		if err == nil {
+			_, err = d.CountStart("run")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return d.ReadCommits()
+	}
+	restart(nil)
+	if got := restart(d.WriteCommits(twoCommits, false)); !slices.Equal(got, twoCommits) {
+		t.Errorf("after a restart: %v", got)
+	}
+	if got := restart(d.Replace(StartsFile, []byte("00000000000000000004\n"))); got != nil {
+		t.Errorf("after a start of an older build: %v", got)
 	}
 }
 

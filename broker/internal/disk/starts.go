@@ -81,6 +81,11 @@ func (d *Dir) CountStart(run string) (*Starts, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(h.runs) == 0 && d.Exists(commitsFile) { // an older build has run, and has not kept that note current
+		if err := d.WriteCommits(nil, true); err != nil {
+			return nil, err
+		}
+	}
 	s := &Starts{dir: d}
 	return s, s.store(h.count+1, append(h.runs, Stamp{run, h.count + 1}), mostRuns)
 }
