@@ -111,7 +111,7 @@ func (e *DeniedError) Error() string {
 	}
 	said := fmt.Sprintf("%s may not %s", e.Identity, what)
 	switch {
-	case e.Resource != "" && e.Action == TransferLeadership:
+	case e.Resource != "" && (e.Action == TransferLeadership || e.Action == ChangeNodes):
 		said += fmt.Sprintf(" of the stream %q", e.Resource)
 	case e.Resource != "":
 		said += fmt.Sprintf(" %q", e.Resource)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -70,11 +71,6 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	if deleted || damage.FirstIndex > b.Last {
 		return Repaired{Repaired: gone}, nil
 	}
-	if g.cfg.Log.Scan(damage.FirstIndex, damage.EndIndex-1, func(storage.Entry) error { return nil }) == nil {
-		// closeHoles has fetched the entries meanwhile, or the leader has sent them again.
-		gone.Filled = []storage.Range{{FirstIndex: damage.FirstIndex, EndIndex: damage.EndIndex, Start: damage.Start, End: damage.End}}
-		return Repaired{Repaired: gone}, nil
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
@@ -83,6 +79,12 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 		return done, nil // closeHoles is at work
 	}
 	defer g.repairing.Unlock()
+	// closeHoles may have fetched some or all of the entries meanwhile, or the leader may have sent them again.
+	if left, ok := g.stillCorrupt(damage); ok {
+		if gone.Filled, gone.Left = between(damage, left), left; len(gone.Filled) > 0 || len(left) == 0 {
+			return Repaired{Repaired: gone}, nil
+		}
+	}
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
 	var err error
 	done.Repaired, err = f.repair(damage, pause)
@@ -99,6 +101,31 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 		}
 	}
 	return done, err
+}
+
+// stillCorrupt returns what is left of damage; false if the log cannot tell, because the entries are settled.
+func (g *Group) stillCorrupt(damage *storage.CorruptError) (left []*storage.CorruptError, ok bool) {
+	for from, last := damage.FirstIndex, min(damage.EndIndex-1, g.cfg.Log.Bounds().Last); from <= last; {
+		err := g.cfg.Log.Scan(from, last, func(storage.Entry) error { return nil })
+		c, corrupt := errors.AsType[*storage.CorruptError](err)
+		if !corrupt {
+			return left, err == nil
+		}
+		left, from = append(left, c), c.EndIndex
+	}
+	return left, true
+}
+
+// between returns the parts of whole that none of the ascending parts covers.
+func between(whole *storage.CorruptError, parts []*storage.CorruptError) (rest []storage.Range) {
+	index, offset := whole.FirstIndex, whole.Start
+	for _, c := range append(slices.Clip(parts), &storage.CorruptError{FirstIndex: whole.EndIndex, Start: whole.End}) {
+		if index < c.FirstIndex {
+			rest = append(rest, storage.Range{FirstIndex: index, EndIndex: c.FirstIndex, Start: offset, End: c.Start})
+		}
+		index, offset = c.EndIndex, c.End
+	}
+	return rest
 }
 
 // Records returns entries of other replicas that hold the records [from, to), which are committed. They may be original

@@ -35,6 +35,9 @@ type PartitionConfig struct {
 	Holders  func(ctx context.Context, members []Member) ([]ServerID, error)
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
+	// Lost reports whether no replica has a good copy of a record, so that its id can be published again. It must not
+	// block, and may be nil.
+	Lost func(storage.Offset) bool
 	// Learners is as in GroupConfig.
 	Learners *Throttle
 	// ReadersWait is as in GroupConfig.

@@ -224,6 +224,7 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	var dup *DuplicateError
 	for i := 0; i < len(ids); i += wire.IDBytes {
 		offset, stamp, ok := p.state.ids.find(wire.ID(ids[i:]))
+		ok = ok && (p.cfg.Lost == nil || !p.cfg.Lost(offset))
 		if ok && (window <= 0 || now-p.StoredAt(offset, stamp, now) < windowMillis(window)) {
 			if dup == nil {
 				dup = new(DuplicateError)

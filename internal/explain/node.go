@@ -129,6 +129,7 @@ var nodeEntries = []Entry{
 	{CatalogUnreadable, "the catalog cannot be read",
 		"The catalog says which streams exist. Its log is damaged or cannot be decoded. The node changed and deleted nothing.",
 		"Copy the data directory to a safe place. " + replaceInCluster +
+			"If no other replica has the command either, stop all nodes and run `tidewire cluster recover`. " +
 			"On a standalone node, restore its directory catalog/ from a copy of the same node. " +
 			"With an older catalog/, the node does not know the streams that were created after the copy was made, and leaves their files " +
 			"alone. All other streams have the settings that they had then. " +

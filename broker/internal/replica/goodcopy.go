@@ -23,9 +23,11 @@ const goodCopyTime = 2 * time.Second
 func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	rs := p.replicas
 	state, others := rs.Catalog.State(), rs.otherMembers(p)
-	switch {
+	switch known := p.placed().LossOf(start, start+1); {
 	case !p.hasCopies():
 		return end
+	case known != nil && !known.Partly && !known.Skipped(): // all replicas have said so before
+		return min(end, known.End)
 	case len(others) == 0 || p.Raft.Group().Repairing(): // Raft is stopped, so the other replicas are not known
 		return start
 	}
@@ -54,6 +56,9 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 	ctx, cancel := context.WithTimeout(p.replicas.Ctx, goodCopyTime)
 	defer cancel()
 	to := p.Raft.Group().FirstRepairable(ctx, damage, storage.Offset(start), storage.Offset(end))
+	if ctx.Err() != nil {
+		return start
+	}
 	return uint64(p.readableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
 }
 

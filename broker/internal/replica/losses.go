@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -101,28 +100,35 @@ const noteLossesEvery = 2 * time.Second
 func (rs *Replicas) NoteLosses() {
 	for range rs.Every(noteLossesEvery) {
 		for _, p := range rs.Partitions.All() {
-			if err := p.noteLosses(); err != nil {
-				rs.Log.Debug("the catalog learns of lost records later", zap.Stringer("partition", p), zap.Error(err))
+			for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
+				if p.repairState(r) == RepairLost && !p.noteLoss(uint64(r.start), uint64(r.end)) {
+					break
+				}
 			}
 		}
 	}
 }
 
-func (p *Partition) noteLosses() error {
+// noteLoss stores one such range. It returns false if that has failed. It may block.
+func (p *Partition) noteLoss(start, end uint64) bool {
 	rs := p.replicas
-	for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
-		start, end := uint64(r.start), uint64(r.end)
-		if p.Gone.Load() || p.Joining.Load() || p.repairState(r) != RepairLost || p.placed().LossOf(start, end) != nil {
-			continue
-		}
-		if err := rs.Catalog.State().AllRead(cluster.FormatKnownLosses); err != nil {
-			return err
-		}
-		ctx, cancel := context.WithTimeout(rs.Ctx, base.RequestTimeout)
-		err := rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
-		if cancel(); err != nil {
-			return err
-		}
+	if start >= end || p.Gone.Load() || p.Joining.Load() || p.placed().LossOf(start, end) != nil {
+		return true
 	}
-	return nil
+	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime) // a reader may be waiting
+	defer cancel()
+	err := rs.Catalog.State().AllRead(cluster.FormatKnownLosses)
+	if err == nil {
+		err = rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
+	}
+	if err != nil {
+		rs.Log.Debug("the catalog learns of lost records later", zap.Stringer("partition", p), zap.Error(err))
+	}
+	return err == nil
+}
+
+// knownLost is raft.PartitionConfig.Lost.
+func (p *Partition) knownLost(o storage.Offset) bool {
+	l := p.placed().LossOf(uint64(o), uint64(o)+1)
+	return l != nil && (!l.Partly || p.Damage.Touches(o, o+1))
 }

@@ -172,7 +172,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	p.Count = rs.Metrics.Stream(st.Name)
 	cfg := raft.PartitionConfig{
 		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
-		Fatal: rs.Fatal, Committed: rs.Hooks.Committed,
+		Fatal: rs.Fatal, Committed: rs.Hooks.Committed, Lost: p.knownLost,
 		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
 		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {

@@ -71,6 +71,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 			start = max(start, at)
 		}
 		if good := p.lostUpTo(damage, start, end); good > start || !p.hasCopies() {
+			p.noteLoss(start, good) // before retention can remove the evidence
 			return &ReadError{Lost, start, good, told(wire.CodeDataLoss, good, "offsets %d to %d are damaged on disk and no good copy exists", start, good-1)}
 		}
 		we := told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on this node: read them from another replica", start, end-1)

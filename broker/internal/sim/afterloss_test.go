@@ -90,6 +90,50 @@ func (w *world) loseEverywhere(text string) {
 	w.awaitFinding("tidewire partition dismiss a 0")
 }
 
+func TestReaderMakesALossKnown(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(ledger{}, "doomed")
+	w.publishMore(w.connect(), "a", 100, ledger{}) // then only a reader finds the corruption
+	for _, m := range w.machines {
+		m.stop()
+		m.corruptText("doomed")
+	}
+	w.heal()
+	w.await("recovery", time.Minute, w.settled)
+	w.readAround(w.machines[0])
+	if w.leadersCatalog().Streams[1].Partitions[0].LossOf(0, 1) == nil {
+		t.Error("a reader has passed the loss, and retention could remove it before the catalog has it")
+	}
+}
+
+func TestKnownLossWaitsForNoNode(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(ledger{}, "first", "doomed", "third")
+	w.loseEverywhere("doomed")
+	w.machines[2].stop()
+	if stored, lost := w.readAround(w.machines[0]); len(stored) != 2 || len(lost) != 1 {
+		t.Errorf("read %v, and lost %v", stored, lost)
+	}
+}
+
+func TestLostRecordIsNoDuplicate(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	publish := func(ids ...string) (offsets []uint64) {
+		for _, id := range ids {
+			offsets = append(offsets, must(w.connect().Publish(w.ctx, client.Message{Subject: "a", ID: id, Value: []byte(id)})).Offset)
+		}
+		return offsets
+	}
+	publish("doomed", "kept")
+	w.loseEverywhere("doomed")
+	if got := fmt.Sprint(publish("doomed", "kept", "doomed")); got != "[2 1 2]" {
+		t.Errorf("the replay got the offsets %s, want [2 1 2]", got)
+	}
+}
+
 func TestTieringPassesADismissedLoss(t *testing.T) {
 	w, objects, acked := newWorld(t), t.TempDir(), ledger{}
 	w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -59,6 +60,23 @@ func TestVanishedEndAcrossAnElection(t *testing.T) {
 		m.zeroFrom("second")
 	}
 	w.checkLost(acked, "second", "third")
+}
+
+// Each replica repairs a part of its hole, and only the rest is reported.
+func TestEndsVanishUnevenly(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "first", "record-1", "record-2", "record-3")
+	time.Sleep(time.Second)
+	for _, m := range w.machines {
+		m.zeroFrom(fmt.Sprint("record-", m.id))
+	}
+	w.heal()
+	w.awaitFinding("Offsets 3 to 3", "nodes 1, 2 and 3", "tidewire partition dismiss a 0")
+	if all := w.leadersCatalog().Streams[1].Partitions[0].Losses; len(all) != 1 || all[0].Start != 3 {
+		t.Errorf("the losses are %+v, want only offset 3", all)
+	}
+	w.checkLost(acked, "record-3")
 }
 
 func TestWholeLogVanishes(t *testing.T) {
