@@ -116,6 +116,12 @@ func (s *Starts) Now() Stamp {
 	return Stamp{h.runs[len(h.runs)-1].Run, h.count}
 }
 
+// Upgrading reports whether an older build has used the directory, and no start since then has got as far as Raise.
+func (s *Starts) Upgrading() bool {
+	h := s.stored.Load()
+	return h.runs[0].Count > 1 && h.count-h.runs[0].Count == uint64(len(h.runs)-1)
+}
+
 // Lacks reports whether a stamp of this node is certainly not in the past of this directory. It does not block.
 func (s *Starts) Lacks(seen Stamp) bool {
 	h := s.stored.Load()

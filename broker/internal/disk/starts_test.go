@@ -33,6 +33,21 @@ func TestStartsLacks(t *testing.T) {
 	}
 }
 
+func TestUpgradeLastsUntilARunCounts(t *testing.T) {
+	d := &Dir{Fs: crashfs.New()}
+	start := func(want bool, before error) *Starts {
+		t.Helper()
+		s, err := d.CountStart("run")
+		if before != nil || err != nil || s.Upgrading() != want {
+			t.Fatalf("Upgrading is not %v: %v, %v", want, before, err)
+		}
+		return s
+	}
+	start(false, nil)
+	start(true, d.Replace(StartsFile, []byte("00000000000000000004\n")))
+	start(false, start(true, nil).Raise())
+}
+
 func TestCorruptStampsAreNotRead(t *testing.T) {
 	sealed := seal(map[raft.ServerID]Stamp{"2.1": {"run", 17}})
 	for bit := range 8 * len(sealed) {

@@ -47,6 +47,9 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 			}
 		}
 		r.Doubt, r.Unheard = p.Raft.Group().Doubt()
+		if r.Doubt && p.Joining.Load() { // a leader of an older version does not name its learners
+			r.Votes = false
+		}
 		r.Undecided = p.Raft.Group().Undecided()
 		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)

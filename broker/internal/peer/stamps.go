@@ -85,6 +85,9 @@ func (ps *Peers) CountStart() (err error) {
 	return nil
 }
 
+// Upgrading is disk.Starts.Upgrading. The node must be clustered.
+func (ps *Peers) Upgrading() bool { return ps.starts.Upgrading() }
+
 // KeepStamps stores the stamps of the other nodes, until the node stops.
 func (ps *Peers) KeepStamps() {
 	tick := time.NewTicker(stampEvery)

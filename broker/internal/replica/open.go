@@ -163,7 +163,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	if err != nil {
 		return nil, err
 	}
-	if err := rs.checkEnd(p, data, stable, log); err != nil {
+	if err := errors.Join(rs.checkEnd(p, data, stable, log), rs.doubtOldMove(p, data, stable)); err != nil {
 		return nil, errors.Join(err, data.Close())
 	}
 	for _, found := range data.Recovered().Damaged {
@@ -263,6 +263,16 @@ func (rs *Replicas) openLog(p *Partition, votes *raft.Stable, log *zap.Logger) (
 		Dir: dir, Group: p.Group, Votes: votes, Replicated: len(p.Stream().Partitions[p.Number].Nodes) > 1,
 		Sealed: func() { rs.segmentSealed(p) }, Written: &p.Written,
 	}, log.WithLazy(zap.Uint64("group", p.Group)))
+}
+
+// doubtOldMove puts a new replica in doubt if an older build has begun it. Such a build may not have stored how much
+// the replica must copy before it votes, and a half-copied log can name this node as the voter that it once was.
+func (rs *Replicas) doubtOldMove(p *Partition, data *storage.Log, votes *raft.Stable) error {
+	begun := rs.Clustered && slices.Contains(p.opened.Joining, rs.Identity.Node) && data.Bounds().Last > 0
+	if begun && !votes.InDoubt() && rs.peers.Upgrading() {
+		return votes.NoteTorn()
+	}
+	return nil
 }
 
 // errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it

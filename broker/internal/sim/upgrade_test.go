@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -170,4 +171,47 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 			}
 		})
 	}
+}
+
+// eb67400 stores no doubt for a new replica. A half-copied log names its node as the voter that it once was.
+func TestUpgradeDoubtsHalfCopiedReplicas(t *testing.T) {
+	w, acked := newWorld(t), ledger{}
+	w.configure = func(_ *machine, c *base.Config) { c.MoveRate = 10 << 10 }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishMore(w.connect(), "a", 1000, acked)
+	w.ok(w.machines[0].setReplicas("a", 1), "shrink")
+	w.awaitReplicas(1)
+	voter := w.leader("a")
+	others := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return m == voter })
+	w.ok(voter.setReplicas("a", 3), "grow")
+	for _, m := range others {
+		w.await("copy", time.Minute, func() error {
+			if p := m.replica(1, 0); p == nil || !p.Joining.Load() || p.High() == 0 {
+				return errors.New("the copy has not begun")
+			}
+			return nil
+		})
+	}
+	voter.kill()
+	for _, m := range others {
+		m.forgetDoubt()
+		m.stop()
+		m.disk.Files().WriteFile(disk.StartsFile, m.disk.Files().ReadFile(disk.StartsFile)[:21]) // as that build leaves it
+	}
+	for _, m := range others {
+		m.start()
+	}
+	w.staysLeaderless(time.Minute)
+	w.configure = nil
+	w.recoversWith(acked)
+}
+
+// forgetDoubt keeps only the term of the first partition.
+func (m *machine) forgetDoubt() {
+	n := m.node()
+	term := uint64(m.replica(1, 0).Raft.Group().Term())
+	n.Replicas.CloseMoved(n.Catalog.State().Streams[1], []int{0})
+	m.w.ok(n.Disk.Stable.Forget(1), "forget")
+	m.w.ok(must(n.Disk.Stable.Group(1)).SetUint64([]byte("CurrentTerm"), term), "term")
 }
