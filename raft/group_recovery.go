@@ -60,7 +60,7 @@ func (g *Group) closeHoles() {
 		for closed := true; closed && !done; {
 			closed = false
 			g.changeOffline(func(s *survey) (err error) {
-				if damage == nil {
+				if damage == nil || g.shrunk(damage) {
 					damage, err = g.firstHole()
 					if done = damage == nil && err == nil; damage == nil {
 						return err
@@ -85,6 +85,12 @@ func (g *Group) closeHoles() {
 	if err := g.start(); err != nil {
 		g.fail(fmt.Errorf("raft: starting group %d after a repair: %w", g.cfg.ID, err))
 	}
+}
+
+// shrunk reports whether Repair has fetched entries of a hole since it was found.
+func (g *Group) shrunk(damage *storage.CorruptError) bool {
+	left, ok := g.stillCorrupt(damage)
+	return ok && len(between(damage, left)) > 0
 }
 
 // retry calls attempt, with growing pauses, until it returns true or ctx ends. It logs for whom the replica waits.

@@ -74,10 +74,7 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	done := Repaired{Repaired: storage.Repaired{Left: []*storage.CorruptError{damage}}}
-	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 || !g.repairing.TryLock() {
-		return done, nil // closeHoles is at work
-	}
+	g.repairing.Lock()
 	defer g.repairing.Unlock()
 	// closeHoles may have fetched some or all of the entries meanwhile, or the leader may have sent them again.
 	if left, ok := g.stillCorrupt(damage); ok {
@@ -86,6 +83,11 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 		}
 	}
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
+	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 {
+		// closeHoles may be waiting at an earlier hole. Only it decides that these entries are lost.
+		f.limit, f.unsure = unknownIndex, true
+	}
+	var done Repaired
 	var err error
 	done.Repaired, err = f.repair(damage, pause)
 	if err != nil {
@@ -94,7 +96,7 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 			g.fail(err)
 		}
 	}
-	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled
+	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled && f.limit != unknownIndex
 	if done.Lost {
 		for _, c := range done.Left {
 			g.logs.lost.add(c.FirstIndex, c.EndIndex)

@@ -15,7 +15,8 @@ import (
 
 // Recoverer recovers partitions. A Cluster may implement it.
 type Recoverer interface {
-	// PlanRecovery asks the replicas of a partition, and changes nothing. It refuses one that can elect a leader.
+	// PlanRecovery asks the replicas of a partition, and has the best one repaired from the others. It refuses a
+	// partition that can elect a leader.
 	PlanRecovery(ctx context.Context, group uint64) (*RecoveryPlan, error)
 	// Recover carries out a plan, and returns the partition after it.
 	Recover(ctx context.Context, plan *RecoveryPlan) (*cluster.Partition, error)
@@ -36,6 +37,7 @@ type RecoveryPlan struct {
 	End       uint64    // offset after the survivor's last record
 	Last      time.Time // of its last committed record; zero if it has none
 	Damaged   int       // its known corrupt ranges
+	Checking  bool      // it is still being checked, so the plan may change
 }
 
 func (p *RecoveryPlan) proto(st *cluster.Stream) *adminv1.RecoverPartitionResponse {
@@ -48,6 +50,9 @@ func (p *RecoveryPlan) proto(st *cluster.Stream) *adminv1.RecoverPartitionRespon
 	}
 	if !p.Last.IsZero() {
 		out.LastTime = timestamppb.New(p.Last)
+	}
+	if out.Checking = p.Checking; p.Checking {
+		return out
 	}
 	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", at.Group, at.Generation, r.Server, p.End, out.NextOffset, p.Damaged)
 	return out
@@ -94,7 +99,7 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 	case r.ValidateOnly:
 		return out, nil
 	case r.Etag == "":
-		return nil, badField("etag", "is missing: get a preview with validate_only first")
+		return nil, badField("etag", "is missing: get a preview with validate_only first, until it has no checking")
 	case r.Etag != out.Etag:
 		return nil, fmt.Errorf("%w: the replicas differ from the preview, so get a new one", cluster.ErrChanged)
 	}

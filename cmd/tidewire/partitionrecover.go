@@ -98,12 +98,8 @@ func (cn *connection) recoverPartitions(ctx context.Context, stream string, numb
 		if out.Recovered && i > 0 {
 			failed += ", but those before it were"
 		}
-		var got *adminv1.RecoverPartitionResponse
-		err := cn.partitions(ctx, failed, func(ctx context.Context, s adminv1.PartitionServiceClient) (err error) {
-			got, err = s.RecoverPartition(ctx, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number,
-				ValidateOnly: previews == nil, Etag: previews[number]})
-			return err
-		})
+		got, err := cn.recoverPartition(ctx, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number,
+			ValidateOnly: previews == nil, Etag: previews[number]})
 		if err != nil {
 			return out, nil, err
 		}
@@ -115,6 +111,25 @@ func (cn *connection) recoverPartitions(ctx context.Context, stream string, numb
 		out.Partitions, etags[number] = append(out.Partitions, j), got.Etag
 	}
 	return out, etags, nil
+}
+
+// recoverPartition repeats a request until the survivor is checked.
+func (cn *connection) recoverPartition(ctx context.Context, failed string,
+	request *adminv1.RecoverPartitionRequest) (got *adminv1.RecoverPartitionResponse, err error) {
+	for began, tell := time.Now(), time.Second; ; time.Sleep(min(time.Since(began)/4+10*time.Millisecond, time.Second)) {
+		err = cn.partitions(ctx, failed, func(ctx context.Context, s adminv1.PartitionServiceClient) (err error) {
+			got, err = s.RecoverPartition(ctx, request)
+			return err
+		})
+		if err != nil || !got.Checking {
+			return got, err
+		}
+		if took := time.Since(began); took > tell {
+			tell = took + 30*time.Second
+			fmt.Fprintf(cn.app.err, "partition %d: node %d checks its log for corruption, before the other replicas are discarded (%s)\n",
+				request.Partition, got.Survivor, prose.Span(took))
+		}
+	}
 }
 
 func (a *app) printSurvivors(all []survivorJSON) {

@@ -59,7 +59,11 @@ func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cl
 	if err != nil {
 		return nil, err
 	}
-	plan := &admin.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged,
+	checked, err := pl.replicas.MayDiscard(ctx, at.Group, best, all)
+	if err != nil {
+		return nil, notRecoverable("node %d does not answer any more: %v", pl.NodeOf(best.Server), err)
+	}
+	plan := &admin.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged, Checking: !checked,
 		Recovery: cluster.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server}}
 	if best.Time > 0 {
 		plan.Last = time.UnixMilli(best.Time)

@@ -20,7 +20,8 @@ type Candidate struct {
 	Unheard   []raft.ServerID `json:"unheard,omitempty"`
 	Voters    []raft.ServerID `json:"voters,omitempty"`
 	Learners  []raft.ServerID `json:"learners,omitempty"`
-	Damaged   int             `json:"damaged,omitempty"` // known corrupt ranges
+	Damaged   int             `json:"damaged,omitempty"`  // known corrupt ranges
+	Verified  uint64          `json:"verified,omitempty"` // names the last verification; see MayDiscard
 
 	// Where its log ends.
 	Term  uint64 `json:"term"`
@@ -47,7 +48,7 @@ func (p *Partition) candidate() Candidate {
 	rs, g, b := p.replicas, p.Raft.Group(), p.Raft.Log().Bounds()
 	c := Candidate{Server: rs.Self, Led: slices.Contains(rs.peers.ConnectedServers(), g.Leader()),
 		Term: uint64(b.LastTerm), Index: uint64(b.Last), End: uint64(b.End), Time: p.Raft.LastTime(),
-		Damaged: len(p.Damage.Kept(p.Raft.LocalStart()))}
+		Verified: p.verified.ended.Load(), Damaged: len(p.Damage.Kept(p.Raft.LocalStart()))}
 	c.Doubt, c.Unheard = g.Doubt()
 	c.Undecided = g.Undecided()
 	for _, m := range g.Members() {

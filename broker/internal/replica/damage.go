@@ -14,6 +14,8 @@ import (
 // Damage is what is known to be damaged in the log of a partition. Recovery found it when it opened the log, a reader or another replica met
 // it, or the node found it when it checked the segments.
 type Damage struct {
+	attempt sync.Mutex // held during a repair; taken before mu
+
 	mu      sync.Mutex
 	ranges  []DamagedRange   // in ascending order, with gaps between them
 	entries []damagedEntries // also those without records

@@ -41,7 +41,7 @@ func (rs *Replicas) RepairDamage() {
 		}
 		for _, p := range rs.Partitions.All() {
 			if p.hasCopies() && !p.Gone.Load() && !rs.disk.Space.Full.Load() {
-				rs.repair(p)
+				rs.repair(p, time.Now())
 			}
 		}
 	}
@@ -79,11 +79,14 @@ func serversWithData(state *cluster.State, at *cluster.Partition) (servers []raf
 // errDiskFull ends a repair, which needs room for a copy of a segment.
 var errDiskFull = errors.New("the disk is almost full")
 
-// repair tries to repair everything in a partition that is known to be damaged.
-func (rs *Replicas) repair(p *Partition) {
-	entries := p.Damage.due(time.Now())
+// repair tries to repair everything in a partition that is known to be damaged, and whose attempt is due at a time.
+// It reports whether it has repaired anything.
+func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
+	p.Damage.attempt.Lock()
+	defer p.Damage.attempt.Unlock()
+	entries := p.Damage.due(due)
 	if len(entries) == 0 {
-		return
+		return false
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	pause := rs.Pace(RepairRate)
@@ -100,7 +103,7 @@ func (rs *Replicas) repair(p *Partition) {
 		})
 		switch {
 		case errors.Is(err, context.Canceled), errors.Is(err, raft.ErrClosed), errors.Is(err, storage.ErrClosed):
-			return // the partition is closed
+			return false // the partition is closed
 		case errors.Is(err, latest.ErrNoHints):
 			p.Damage.giveUp(c)
 			continue
@@ -116,6 +119,7 @@ func (rs *Replicas) repair(p *Partition) {
 			p.Damage.repaired(&done)
 		}
 		for _, r := range done.Filled {
+			progress = true
 			rs.Metrics.Repaired()
 			log.Info("a damaged range was fetched again from another node, and is good now", zap.String("entries", fmt.Sprintf("[%d, %d)", r.FirstIndex, r.EndIndex)),
 				zap.String("offsets", fmt.Sprintf("[%d, %d)", r.Start, r.End)))
@@ -134,6 +138,7 @@ func (rs *Replicas) repair(p *Partition) {
 	if p.Damage.tried(time.Now(), state) && state == RepairLost {
 		log.Error("no other node has a good copy of damaged records: they are lost", zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
 	}
+	return progress
 }
 
 // repair fetches damaged entries again; see raft.Group.Repair. If their segment is settled, because the stream keeps only the newest records

@@ -3,8 +3,11 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
+	"hash/fnv"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -17,12 +20,14 @@ import (
 // A replica that leaves may have the only good copy of a record. If a new replica takes its place, that one has just read
 // everything. Otherwise a replica that stays must read its log, and repair it, before the others leave.
 
-// verification names moves by cluster.Partition.Since.
+// verification has the verifyRequest.Move of the last one.
 type verification struct{ begun, ended atomic.Uint64 }
 
 type verifyRequest struct {
 	Group uint64 `json:"group"`
-	Move  uint64 `json:"move"`
+	Move  uint64 `json:"move"` // cluster.Partition.Since, or a number for the replicas of a recovery
+	// Recovery says that some replicas will never answer, and that the partition stands still meanwhile.
+	Recovery bool `json:"recovery,omitempty"`
 }
 
 // MayShrink reports whether the leader may remove the replicas that a move gives up. The caller asks again later.
@@ -33,7 +38,7 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *cluster.Partition, stayin
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, verifyRequest{at.Group, uint64(at.Since)}) {
+	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, verifyRequest{Group: at.Group, Move: uint64(at.Since)}) {
 		if r.Reply || errors.Is(r.Err, raft.ErrRefused) { // an older build cannot verify
 			return true
 		}
@@ -41,33 +46,55 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *cluster.Partition, stayin
 	return false
 }
 
+// MayDiscard reports whether the survivor of a recovery has all good copies that the other candidates can give it.
+// Otherwise it has the survivor fetch them, and the caller asks again later.
+func (rs *Replicas) MayDiscard(ctx context.Context, group uint64, survivor *Candidate, all []Candidate) (bool, error) {
+	name := fnv.New64a()
+	for _, c := range all {
+		fmt.Fprintln(name, c.Server, c.Term, c.Index)
+	}
+	hasRecords := func(c Candidate) bool { return c.Server != survivor.Server && c.End > 0 }
+	if survivor.Verified == name.Sum64() || !slices.ContainsFunc(all, hasRecords) {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	return false, rs.peers.Ask(ctx, survivor.Server, peer.AskVerified, verifyRequest{group, name.Sum64(), true}, new(bool))
+}
+
 // answerVerified answers AskVerified. The first question about a move starts the verification.
 func (rs *Replicas) answerVerified(_ context.Context, r verifyRequest) (bool, error) {
 	p := rs.Partitions.Group(r.Group)
-	if p == nil || p.Raft.Group().Repairing() {
+	if p == nil || p.Raft.Group().Repairing() && !r.Recovery {
 		return false, nil
 	}
 	if p.verified.begun.Swap(r.Move) != r.Move {
-		rs.Requests.Go(func() { p.verify(r.Move) })
+		rs.Requests.Go(func() { p.verify(r) })
 	}
 	awaited := func(d DamagedRange) bool { return p.repairState(d) != RepairLost }
 	return p.verified.ended.Load() == r.Move && !slices.ContainsFunc(p.Damage.Kept(p.Raft.LocalStart()), awaited), nil
 }
 
-// verify reads the whole log from the disk.
-func (p *Partition) verify(move uint64) {
+// verify reads the whole log from the disk. For a recovery it does so at full speed, and repairs what it can.
+func (p *Partition) verify(r verifyRequest) {
 	rs, log := p.replicas, p.Raft.Log()
-	rs.verifying.Lock()
-	defer rs.verifying.Unlock()
+	pause := func(int64) error { return rs.Ctx.Err() }
+	if !r.Recovery {
+		rs.verifying.Lock()
+		defer rs.verifying.Unlock()
+		pause = rs.Pace(RepairRate)
+	}
 	rs.Log.Info("the replica is checked for corruption before others leave", zap.Stringer("partition", p), zap.Int64("bytes", log.Bounds().Bytes))
-	pause := rs.Pace(RepairRate)
 	for _, id := range log.SegmentIDs() {
 		if p.Scrub(id, pause) != nil {
 			p.verified.begun.Store(0)
 			return
 		}
 	}
-	p.verified.ended.Store(move)
+	for again := r.Recovery; again; {
+		again = rs.repair(p, time.Now().Add(2*mostRepairWait))
+	}
+	p.verified.ended.Store(r.Move)
 }
 
 // Scrub reads a segment, and has its corrupt entries repaired. It logs errors, and ignores a segment that is gone.

@@ -44,7 +44,11 @@ func (w *world) recoverPartition(stream string) (*adminv1.RecoverPartitionRespon
 func (w *world) recoverThrough(m *machine, stream string) (got *adminv1.RecoverPartitionResponse, err error) {
 	err = w.admin(m, func(ctx context.Context, c *grpc.ClientConn) (err error) {
 		api := adminv1.NewPartitionServiceClient(c)
-		if got, err = api.RecoverPartition(ctx, &adminv1.RecoverPartitionRequest{Stream: stream, ValidateOnly: true}); err == nil {
+		preview := &adminv1.RecoverPartitionRequest{Stream: stream, ValidateOnly: true}
+		for got, err = api.RecoverPartition(ctx, preview); got.GetChecking(); got, err = api.RecoverPartition(ctx, preview) {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if err == nil {
 			got, err = api.RecoverPartition(ctx, &adminv1.RecoverPartitionRequest{Stream: stream, Etag: got.Etag})
 		}
 		return err

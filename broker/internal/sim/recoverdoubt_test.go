@@ -55,3 +55,34 @@ func TestRecoveryIsNamedForACatalogInDoubt(t *testing.T) {
 	}, "precious")
 	w.awaitFinding("waits for node 3", "tidewire cluster recover")
 }
+
+// Node 1 lags, but has the only good copies of two records: one that nobody has read on the survivor, and one after
+// corruption that cannot be repaired.
+func TestRecoveryKeepsGoodCopiesOfDiscardedReplicas(t *testing.T) {
+	w, acked := newCluster(t, 3), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishNamed(acked, "unread")
+	w.publishMore(w.connect(), "a", 100, acked)
+	w.publishNamed(acked, "doomed", "between", "later")
+	w.machines[0].cutPower()
+	w.publishNamed(acked, "last")
+	w.cutAllPower()
+	w.machines[0].corruptText("doomed")
+	for _, text := range []string{"unread", "doomed", "later"} {
+		w.machines[1].corruptText(text)
+	}
+	w.machines[0].start()
+	w.machines[1].start()
+	for _, m := range w.machines[:2] {
+		w.await("start", time.Minute, m.started)
+	}
+	w.awaitFinding("wait for node 3", "tidewire partition recover a 0")
+	if got := must(w.recoverPartition("a")); got.Survivor != 2 || got.CorruptRanges != 1 {
+		t.Errorf("the preview is %v", got)
+	}
+	w.ok(w.dismissLosses("a"), "dismiss")
+	w.publishNamed(acked, "after")
+	delete(acked, "doomed")
+	stored, _ := w.readAround(w.machines[1])
+	w.ok(stored.covers(acked), "lost")
+}

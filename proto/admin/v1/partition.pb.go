@@ -111,7 +111,10 @@ type RecoverPartitionResponse struct {
 	// How many ranges of the survivor's records are known to be corrupt. They are lost too.
 	CorruptRanges uint32 `protobuf:"varint,7,opt,name=corrupt_ranges,json=corruptRanges,proto3" json:"corrupt_ranges,omitempty"`
 	// Identifies this preview.
-	Etag          string `protobuf:"bytes,8,opt,name=etag,proto3" json:"etag,omitempty"`
+	Etag string `protobuf:"bytes,8,opt,name=etag,proto3" json:"etag,omitempty"`
+	// The survivor is reading its log, and fetches corrupt records from the replicas that will be discarded. There is no
+	// etag yet: ask again.
+	Checking      bool `protobuf:"varint,9,opt,name=checking,proto3" json:"checking,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -200,6 +203,13 @@ func (x *RecoverPartitionResponse) GetEtag() string {
 		return x.Etag
 	}
 	return ""
+}
+
+func (x *RecoverPartitionResponse) GetChecking() bool {
+	if x != nil {
+		return x.Checking
+	}
+	return false
 }
 
 // Loss is a range of offsets whose records are lost.
@@ -483,7 +493,7 @@ const file_admin_v1_partition_proto_rawDesc = "" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12#\n" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x12\n" +
-	"\x04etag\x18\x04 \x01(\tR\x04etag\"\xa0\x02\n" +
+	"\x04etag\x18\x04 \x01(\tR\x04etag\"\xbc\x02\n" +
 	"\x18RecoverPartitionResponse\x12\x1a\n" +
 	"\bsurvivor\x18\x01 \x01(\x04R\bsurvivor\x12\x1c\n" +
 	"\tdiscarded\x18\x02 \x03(\x04R\tdiscarded\x12\x16\n" +
@@ -494,7 +504,8 @@ const file_admin_v1_partition_proto_rawDesc = "" +
 	"nextOffset\x127\n" +
 	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12%\n" +
 	"\x0ecorrupt_ranges\x18\a \x01(\rR\rcorruptRanges\x12\x12\n" +
-	"\x04etag\x18\b \x01(\tR\x04etag\"\xca\x01\n" +
+	"\x04etag\x18\b \x01(\tR\x04etag\x12\x1a\n" +
+	"\bchecking\x18\t \x01(\bR\bchecking\"\xca\x01\n" +
 	"\x04Loss\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12!\n" +
 	"\fstart_offset\x18\x02 \x01(\x04R\vstartOffset\x12\x1d\n" +
