@@ -60,15 +60,34 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	}
 }
 
-func TestRestoreReportsCorruptRecords(t *testing.T) {
-	t.Parallel()
-	dir, store := t.TempDir(), t.TempDir()
+// corruptNode returns a node whose stream a has the records one and two, between three corrupt ones.
+func corruptNode(t *testing.T) *broker.Node {
+	dir := t.TempDir()
 	n := startNode(t, dir, true)
 	newCLI(t, n).pubs("a", "doomed one doomed two doomed")
 	stopNode(t, n)
 	segment := sure(filepath.Glob(filepath.Join(dir, "partitions", "1", "*.seg")))[0]
 	sure(0, os.WriteFile(segment, bytes.ReplaceAll(sure(os.ReadFile(segment)), []byte("doomed"), []byte("broken")), 0o640))
-	n = startNode(t, dir, true)
+	return startNode(t, dir, true)
+}
+
+func TestMirrorPassesDismissedCorruption(t *testing.T) {
+	t.Parallel()
+	n, to := corruptNode(t), newSite(t, "")
+	defer stopNode(t, n)
+	from, mirror := newCLI(t, n), "mirror a --once --from "+n.Addr().String()
+	to.fails(1, strings.Fields(mirror), "tidewire partition dismiss a 0")
+	from.run("sub", "a", "--no-follow") // finds the other ranges
+	from.says("partition dismiss a 0 --yes")
+	for range 2 {
+		to.says(mirror)
+	}
+	to.says("sub a --no-follow", "one\ntwo\n")
+}
+
+func TestRestoreReportsCorruptRecords(t *testing.T) {
+	t.Parallel()
+	n, store := corruptNode(t), t.TempDir()
 	for range 2 {
 		newCLI(t, n).says("backup create "+store, "offsets 2 to 2")
 	}

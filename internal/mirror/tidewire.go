@@ -86,7 +86,29 @@ func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Rang
 }
 
 func (s *tidewireSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
-	return s.read(ctx, s.name, st.Settings.Id, partition, from, end)
+	runs, next, err := s.read(ctx, s.name, st.Settings.Id, partition, from, end)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeDataLoss && e.Value > from && !e.Retriable {
+		next, err = s.passLoss(ctx, partition, from, e)
+	}
+	return runs, min(next, end), err
+}
+
+// passLoss returns the offset after lost records if an operator has dismissed the loss, and otherwise an error.
+func (s *tidewireSource) passLoss(ctx context.Context, partition int, from uint64, lost *client.Error) (uint64, error) {
+	got, err := adminv1.NewPartitionServiceClient(s.Admin).ListLosses(ctx, &adminv1.ListLossesRequest{Stream: s.name})
+	if err != nil {
+		return 0, fmt.Errorf("%w; the mirror cannot see whether that loss is dismissed: %s", lost, textOf(err))
+	}
+	for _, l := range got.Losses {
+		switch {
+		case int(l.Partition) != partition || from < l.StartOffset || from >= l.EndOffset:
+		case l.Dismissed:
+			return min(lost.Value, l.EndOffset), nil
+		default:
+			return 0, fmt.Errorf("%w; to continue without them, run `tidewire partition dismiss %s %d` there", lost, s.name, partition)
+		}
+	}
+	return 0, lost
 }
 
 // read does what Source.Read does, in the stream with this name and id.
