@@ -72,3 +72,14 @@ func TestCopiedLossesAreBounded(t *testing.T) {
 		t.Errorf("%d losses, %d offsets", len(p.Losses), p.Span(0, 100))
 	}
 }
+
+func TestClusterRecoveryPassesMissedRecoveries(t *testing.T) {
+	var survivor, lost Partition
+	used := uint64(10)
+	for range missedRecoveries {
+		used = lost.ResumeOffset(used, LostInRecovery) + 1e9
+	}
+	if next := survivor.ResumeOffset(10, LostInClusterRecovery); next < used {
+		t.Errorf("the partition continues at offset %d, but had reached %d", next, used)
+	}
+}

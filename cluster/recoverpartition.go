@@ -31,11 +31,17 @@ type Recovery struct {
 // and a reader may have saved any offset up to there. At 100,000 records a second, half a step lasts 57 days.
 const recoveryStep = 1_000_000_000_000
 
+// missedRecoveries is how many recoveries of a partition the survivor of a cluster may have missed.
+const missedRecoveries = 9
+
 // ResumeOffset returns the offset of the first record after a recovery that may lose records. used is the highest end
 // that a replica is known to have had.
-func (p *Partition) ResumeOffset(used uint64) uint64 {
+func (p *Partition) ResumeOffset(used uint64, cause LossCause) uint64 {
 	for _, l := range p.Losses {
 		used = max(used, l.End)
+	}
+	if cause == LostInClusterRecovery {
+		used += missedRecoveries * recoveryStep
 	}
 	return (used + recoveryStep + recoveryStep/2) / recoveryStep * recoveryStep
 }
@@ -106,7 +112,7 @@ func measureRecovery(s *State, cmd *command) (*State, error) {
 			return false
 		}
 		if r.Cause != "" && r.Resume == 0 {
-			r.End, r.Resume = cmd.Count, p.ResumeOffset(max(cmd.Count, r.Used))
+			r.End, r.Resume = cmd.Count, p.ResumeOffset(max(cmd.Count, r.Used), r.Cause)
 			p.Recovery = &r
 		}
 		return true

@@ -70,8 +70,8 @@ func TestClusterRecover(t *testing.T) {
 			said = append(said, fmt.Sprint(p.Stream, " ", p.Missing, " ", p.End, " ", p.Next))
 		}
 	}
-	if slices.Sort(said); !slices.Equal(said, []string{"orders newer 3 1000000000000",
-		"single all 0 1000000000000", "single all 0 1000000000000", "single nothing 0 0"}) {
+	if slices.Sort(said); !slices.Equal(said, []string{"orders newer 3 10000000000000",
+		"single all 0 10000000000000", "single all 0 10000000000000", "single nothing 0 0"}) {
 		t.Errorf("the preview says %q", said)
 	}
 	if contents(t, left.Dir()) != before {

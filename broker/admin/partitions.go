@@ -46,7 +46,7 @@ func (p *RecoveryPlan) proto(st *cluster.Stream) *adminv1.RecoverPartitionRespon
 		CorruptRanges: uint32(p.Damaged)}
 	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(at.Nodes)), func(id uint64) bool { return id == r.Node })
 	if r.Cause != "" && !st.Restoring {
-		out.NextOffset = at.ResumeOffset(r.Used)
+		out.NextOffset = at.ResumeOffset(r.Used, r.Cause)
 	}
 	if !p.Last.IsZero() {
 		out.LastTime = timestamppb.New(p.Last)

@@ -130,7 +130,7 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 				}
 			}
 			if p.Next = p.End; !p.Only && !st.Restoring && me.Formats >= cluster.FormatKnownLosses {
-				p.Next = at.ResumeOffset(p.End)
+				p.Next = at.ResumeOffset(p.End, cluster.LostInClusterRecovery)
 			}
 			plan.Partitions = append(plan.Partitions, p)
 		}
