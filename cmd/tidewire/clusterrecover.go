@@ -168,7 +168,7 @@ func (a *app) printRecovery(r *recoveryJSON) {
 		}
 		rows = append(rows, []string{p.Stream, strconv.Itoa(int(p.Partition)), last, missing})
 	}
-	a.headed(rows)
+	a.uncut(rows)
 	if r.Dropped > 0 {
 		fmt.Fprintf(a.out, "\nTHE CATALOG IS CORRUPT: its last entries (%d) are dropped, with their streams and ACLs. Another node may have more.\n", r.Dropped)
 	}

@@ -22,6 +22,13 @@ func (a *app) table(rows [][]string) { a.columns(rows, false) }
 // headed is a table whose first row is the head.
 func (a *app) headed(rows [][]string) { a.columns(rows, true) }
 
+// uncut is headed for a table of which the user must see every word, even if the terminal wraps its lines.
+func (a *app) uncut(rows [][]string) {
+	defer func(width int) { a.width = width }(a.width)
+	a.width = 0
+	a.headed(rows)
+}
+
 func (a *app) columns(rows [][]string, head bool) {
 	widths := columnWidths(rows)
 	if a.width > 0 {

@@ -8,6 +8,7 @@ import (
 func TestPreviewOfPartitionRecovery(t *testing.T) {
 	t.Parallel()
 	got := printed(func(a *app) {
+		a.width = 80
 		a.printSurvivors([]survivorJSON{
 			{Partition: 0, Node: 1, Discarded: []uint64{2, 3}, Absent: []uint64{3}, End: 7, Next: 1e12, Corrupt: 2},
 			{Partition: 1, Node: 2, Discarded: []uint64{3}, End: 7, Next: 7},

@@ -98,8 +98,11 @@ func (cn *connection) recoverPartitions(ctx context.Context, stream string, numb
 		if out.Recovered && i > 0 {
 			failed += ", but those before it were"
 		}
-		got, err := cn.recoverPartition(ctx, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number,
-			ValidateOnly: previews == nil, Etag: previews[number]})
+		// A recovery begins with a preview too, because the check of the survivor may have expired.
+		got, err := cn.recoverPartition(ctx, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number, ValidateOnly: true})
+		if err == nil && previews != nil {
+			got, err = cn.recoverPartition(ctx, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number, Etag: previews[number]})
+		}
 		if err != nil {
 			return out, nil, err
 		}
@@ -152,7 +155,7 @@ func (a *app) printSurvivors(all []survivorJSON) {
 		rows = append(rows, []string{fmt.Sprint(p.Partition), fmt.Sprint("node ", p.Node), strings.Join(discarded, ", "), last,
 			fmt.Sprint(p.Next), p.mayBeLost()})
 	}
-	a.headed(rows)
+	a.uncut(rows)
 	if lossy {
 		fmt.Fprint(a.out, "\nCommits, acks and erasures that the kept replica has missed are lost too.\n"+
 			"A node that is down deletes its replica when it returns. Make sure that it is stopped, and not only unreachable.\n")

@@ -23,6 +23,9 @@ import (
 // verification has the verifyRequest.Move of the last one.
 type verification struct{ begun, ended atomic.Uint64 }
 
+// verifiedFor is how long the verification for a preview also counts for the recovery.
+const verifiedFor = 5 * time.Minute
+
 type verifyRequest struct {
 	Group uint64 `json:"group"`
 	Move  uint64 `json:"move"` // cluster.Partition.Since, or a number for the replicas of a recovery
@@ -94,7 +97,12 @@ func (p *Partition) verify(r verifyRequest) {
 	for again := r.Recovery; again; {
 		again = rs.repair(p, time.Now().Add(2*mostRepairWait))
 	}
-	p.verified.ended.Store(r.Move)
+	if p.verified.ended.Store(r.Move); r.Recovery {
+		time.AfterFunc(verifiedFor, func() {
+			p.verified.ended.CompareAndSwap(r.Move, 0)
+			p.verified.begun.CompareAndSwap(r.Move, 0)
+		})
+	}
 }
 
 // Scrub reads a segment, and has its corrupt entries repaired. It logs errors, and ignores a segment that is gone.

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -68,7 +69,7 @@ func TestRecoveryKeepsGoodCopiesOfDiscardedReplicas(t *testing.T) {
 	w.publishNamed(acked, "last")
 	w.cutAllPower()
 	w.machines[0].corruptText("doomed")
-	for _, text := range []string{"unread", "doomed", "later"} {
+	for _, text := range []string{"doomed", "later"} {
 		w.machines[1].corruptText(text)
 	}
 	w.machines[0].start()
@@ -77,6 +78,11 @@ func TestRecoveryKeepsGoodCopiesOfDiscardedReplicas(t *testing.T) {
 		w.await("start", time.Minute, m.started)
 	}
 	w.awaitFinding("wait for node 3", "tidewire partition recover a 0")
+	must(w.machines[0].node().Placer.PlanRecovery(w.ctx, 1)) // a preview long before
+	time.Sleep(10 * time.Minute)
+	unread := w.machines[1].entryWith("unread")
+	segment := must(w.machines[1].disk.Files().Open(unread.file))
+	w.ok(errors.Join(errorOf(segment.WriteAt([]byte("bad!"), int64(unread.position))), segment.Close()), "corrupt")
 	if got := must(w.recoverPartition("a")); got.Survivor != 2 || got.CorruptRanges != 1 {
 		t.Errorf("the preview is %v", got)
 	}
