@@ -129,7 +129,8 @@ func (s *ballotFiles) open() error {
 	return nil
 }
 
-// catchUp writes the ballots that file i lacks.
+// catchUp makes all ballots durable in file i. Those that it holds may be only in the page cache, if the last process
+// was killed before its sync.
 func (s *ballotFiles) catchUp(i int, held map[uint64][]byte) error {
 	lacks := make(map[uint64][]byte)
 	for group, record := range s.ballots {
@@ -138,7 +139,7 @@ func (s *ballotFiles) catchUp(i int, held map[uint64][]byte) error {
 		}
 	}
 	if len(lacks) == 0 {
-		return nil
+		return callBolt(s.paths[i], func() error { return syncPath(s.paths[i]) })
 	}
 	return s.writeTo(i, lacks)
 }
@@ -199,7 +200,7 @@ func (s *ballotFiles) rebuild(i int, more map[uint64][]byte) error {
 		err = os.Rename(temporary, path)
 	}
 	if err == nil {
-		err = syncDirectory(filepath.Dir(path))
+		err = syncPath(filepath.Dir(path))
 	}
 	if err != nil {
 		return fmt.Errorf("raft: rebuilding %s: %w", path, err)
@@ -208,13 +209,13 @@ func (s *ballotFiles) rebuild(i int, more map[uint64][]byte) error {
 	return nil
 }
 
-func syncDirectory(path string) error {
-	d, err := os.Open(path)
+func syncPath(path string) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer d.Close()
-	return d.Sync()
+	defer f.Close()
+	return f.Sync()
 }
 
 // load returns the ballot of a group, or nil if there is none.

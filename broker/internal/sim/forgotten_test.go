@@ -17,6 +17,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -175,6 +176,29 @@ func TestDoubtOutlastsCrashesDuringTheStart(t *testing.T) {
 	w.machines[2].start()
 	w.staysLeaderless(30 * time.Second)
 	w.recoversWith(acked)
+}
+
+// A node is killed between the write of a term and its sync. The next run reads the term from the page cache.
+func TestTermThatWasReadOutlastsAPowerCut(t *testing.T) {
+	w := newCluster(t, 1)
+	m := w.machines[0]
+	ballot := func() *raft.Stable {
+		m.repair()
+		m.start()
+		w.await("start", time.Minute, m.started)
+		return must(m.node().Disk.Stable.Group(1))
+	}
+	for round := range 60 {
+		b := ballot()
+		m.crashAtStep(1+round%4, false)
+		go b.SetUint64([]byte("CurrentTerm"), b.Term()+1)
+		time.Sleep(100 * time.Millisecond)
+		m.kill()
+		read := ballot().Term()
+		if m.cutPower(); ballot().Term() != read {
+			t.Fatalf("the node has forgotten term %d", read)
+		}
+	}
 }
 
 // A power cut tears the last writes of two nodes, and the third loses its disk.
