@@ -128,6 +128,21 @@ func TestSplice(t *testing.T) {
 	}
 }
 
+func TestRemainsWithACorruptHeader(t *testing.T) {
+	const header = 64 // of the segment, and of a frame
+	other := letterEntry(1)
+	other.Term = 2
+	for at := range header {
+		fsys := crashedLetters(t, false, 'a', func([]byte) {})
+		b := fsys.ReadFile(firstSegment)
+		b[header+at] ^= 4
+		fsys.WriteFile(firstSegment, b)
+		if r := openLetters(t, fsys, storage.Config{}).Remains(1); !r.Resembles(letterEntry(1)) || r.Resembles(other) {
+			t.Errorf("byte %d: resembles its entry: %v; another: %v", at, r.Resembles(letterEntry(1)), r.Resembles(other))
+		}
+	}
+}
+
 func FuzzSplice(f *testing.F) {
 	f.Add([]byte(remainsOfA(f, 1, 2)), []byte(remainsOfA(f, 8, 9)))
 	f.Fuzz(func(t *testing.T, a, b []byte) {

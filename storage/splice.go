@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -13,6 +14,7 @@ type Remains []byte
 const seedBytes = 4
 
 // Remains returns what is left of a corrupt entry; nil if it is not corrupt, or if its header cannot be found.
+// If the header makes no sense, it comes alone.
 func (l *Log) Remains(i Index) Remains {
 	_, err := l.Entry(i)
 	damage, corrupt := errors.AsType[*CorruptError](err)
@@ -31,17 +33,22 @@ func (l *Log) Remains(i Index) Remains {
 	}
 	defer s.release()
 	scan := s.scanner(end)
+	seed := binary.LittleEndian.AppendUint32(nil, s.seed)
+	var header Remains
+	if b, err := scan.bytes(damage.Position, frameBytes); err == nil && i == damage.FirstIndex && !allZero(b) {
+		header = slices.Concat(seed, b)
+	}
 	for pos := damage.Position; ; {
 		b, err := scan.bytes(pos, frameBytes)
 		f, bad := decodeFrame(b, s.seed)
 		if err != nil || bad != "" || f.index > i {
-			return nil
+			return header
 		}
 		if f.index == i {
 			if b, err = scan.bytes(pos, min(f.size(), maxRemains)); err != nil || int64(len(b)) < f.size() {
-				return nil
+				return header
 			}
-			return append(binary.LittleEndian.AppendUint32(nil, s.seed), b...)
+			return append(seed, b...)
 		}
 		pos += f.size()
 	}
@@ -91,14 +98,20 @@ func (r Remains) Splice(others []Remains) (Entry, bool) {
 }
 
 // Resembles reports whether e has the index, term and shape of r, and its time or payload. For another entry to do so,
-// the corruption must have turned the term into exactly that of e.
+// the corruption must have turned the term into exactly that of e. If these fields are corrupt, the checksum decides.
 func (r Remains) Resembles(e Entry) bool {
-	if len(r) < seedBytes+frameBytes+len(e.Payload) {
+	if len(r) < seedBytes+frameBytes {
 		return false
 	}
 	f, _ := decodeFrame(r[seedBytes:], 0)
-	return f.index == e.Index && f.term == e.Term && f.kind == e.Type && f.base == e.Base && f.records == e.Records &&
-		int(f.length) == len(e.Payload) && (f.time == e.Time || slices.Equal(r[seedBytes+frameBytes:][:f.length], e.Payload))
+	want := f
+	want.index, want.term, want.kind, want.base, want.records = e.Index, e.Term, e.Type, e.Base, e.Records
+	want.length = uint32(len(e.Payload))
+	if f == want {
+		return f.time == e.Time || bytes.HasPrefix(r[seedBytes+frameBytes:], e.Payload)
+	}
+	want.encode(make([]byte, frameBytes), binary.LittleEndian.Uint32(r), e.Payload)
+	return want.crc == f.crc
 }
 
 // cutsBetweenDifferences returns the edges of the pieces: both ends, and the longest runs in which the copies agree.
