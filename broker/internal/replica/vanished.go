@@ -74,6 +74,7 @@ func (rs *Replicas) checkEnd(p *Partition, data *storage.Log, votes *raft.Stable
 	c, _ := noted.(disk.Commit)
 	switch last := data.Bounds().Last; {
 	case last >= c.Index, c.Generation != uint64(p.opened.Generation), len(p.opened.Nodes) == 1, !votes.Voted():
+	case data.FileCount() == 1: // the directory was empty: a crash has interrupted its removal, or Raft reports a lost log
 	case data.FileCount() < c.Files:
 		return rs.disk.Data.OldLog(disk.PartitionDir(p.Group))
 	default:
