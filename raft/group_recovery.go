@@ -136,6 +136,10 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 		log.Info("corrupt entries were fetched from another node, and are good now")
 		return true, nil
 	}
+	if blob := s.snapshotWithin(damage); blob != nil {
+		log.Info("the replica takes the state after corrupt entries from another node")
+		return true, g.saveSnapshot(blob)
+	}
 	from := max(damage.FirstIndex, newestSnapshot(g.cfg.Log)+1)
 	for _, id := range s.answered() {
 		if s.supersedes(id, from, damage.Start) {
@@ -164,6 +168,21 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	log.Error("no replica has a good copy of corrupt entries: they are skipped, and keep their offsets")
 	g.logs.lost.add(damage.FirstIndex, damage.EndIndex)
 	return true, nil
+}
+
+// snapshotWithin returns a snapshot that covers a hole and ends within the log, or nil. A log without readers needs no
+// more, and so keeps the good entries after the hole.
+func (s *survey) snapshotWithin(damage *storage.CorruptError) *snapshotBlob {
+	for _, id := range s.answered() {
+		if s.group.cfg.Compact && s.answers[id].applied+1 >= damage.EndIndex {
+			// A survey of its own leaves the answers of this one as they are.
+			_, blob, _ := s.group.newSurvey(s.ctx).askSnapshot(id, damage.EndIndex-1)
+			if blob != nil && s.group.holds(blob.index, blob.term) {
+				return blob
+			}
+		}
+	}
+	return nil
 }
 
 // supersedes reports whether a server's log is at least as new as this one, and can be read from an entry, with that

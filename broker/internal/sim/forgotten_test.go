@@ -136,6 +136,28 @@ func TestCatalogTakesTheSnapshotOfALearner(t *testing.T) {
 	}
 }
 
+// The only other node that answers has the corrupt command in a snapshot, and may lose its disk next.
+func TestCatalogKeepsEntriesAfterAHole(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "precious"})
+	w.machines[2].cutPower()
+	m := w.machines[1]
+	for range 3 { // each stop takes a snapshot, and trims the log to the one before
+		w.ok(w.machines[0].node().Disk.CatalogLog.Roll(), "roll")
+		w.machines[0].restart()
+	}
+	must(w.connect().CreateStream(w.ctx, client.StreamConfig{Name: "newest", Replicas: 1}))
+	m.cutPower()
+	m.corruptText("precious")
+	for m.start(); m.node() == nil; time.Sleep(200 * time.Microsecond) {
+		log := must(storage.Inspect(m.disk.Files().Image(1), "catalog"))
+		kept := log.Bounds().Last >= w.machines[0].entryWith("newest").index()
+		if log.Close(); !kept {
+			t.Fatal("node 2 has removed a good entry")
+		}
+	}
+}
+
 // corruptLastWrite returns a world without power in which only node 1 has a good copy of the last record.
 func corruptLastWrite(t *testing.T, corrupt func(*machine, string)) (*world, ledger) {
 	w, acked := newCluster(t, 3), ledger{}
