@@ -55,6 +55,11 @@ func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []by
 // RecoverPartition is Recover for a partition whose next record must get at least the offset resume. The offsets up to
 // there stay free. It can be repeated after a crash.
 func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
+	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they know.
+	const offsetsPerTerm = 1_000_000
+	if err := stable.advanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
+		return err
+	}
 	if err := Recover(log, stable, server); err != nil {
 		return err
 	}

@@ -143,6 +143,21 @@ func TestRecoveryTellsReaders(t *testing.T) {
 	w.checkStored("a", 1, acked)
 }
 
+// Clients take a leader with a lower epoch than that of their last ack for a deposed one.
+func TestRecoveryRaisesTheEpoch(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 1})
+	m := w.placeOn("a", 2)[0]
+	publish := func() uint64 { return must(w.connect().Publish(w.ctx, client.Message{Subject: "a"})).Epoch }
+	before := publish()
+	m.loseDisk()
+	w.heal()
+	w.await("recovery", time.Minute, w.settled)
+	if after := publish(); after <= before {
+		t.Errorf("the epoch has gone from %d to %d", before, after)
+	}
+}
+
 // A producer whose acknowledged records are lost can continue.
 func TestRecoveryKeepsProducers(t *testing.T) {
 	w := newCluster(t, 3)
