@@ -260,6 +260,13 @@ func TestCrashInRecovery(t *testing.T) {
 		p.reached = crashed()
 		survivor.repair()
 		survivor.start()
+		if p.powerOff && within(30*time.Second, survivor.started) != nil {
+			// Its last write to the catalog is torn, so it must wait until the operator replaces the lost nodes.
+			p.awaitFinding("Node 3 may have lost changes of the catalog", "waits for nodes 4 and 5")
+			p.machines[3].loseDisk()
+			p.machines[4].loseDisk()
+			p.heal()
+		}
 		p.await("recovery", time.Minute, func() (err error) {
 			if p.machines[0].node().Catalog.State().Stream("a").Partitions[0].Generation == 0 {
 				_, err = p.recoverPartition("a")
