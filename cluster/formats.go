@@ -41,6 +41,8 @@ const (
 	FormatBackups = 16 // consumers in backups, and erasures of which later backups learn
 
 	FormatRecovery = 16 // recovered partitions and known losses
+
+	FormatWAL = 17 // the write-ahead log of a node that runs or has crashed
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade, or

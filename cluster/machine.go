@@ -33,7 +33,7 @@ import (
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 16 // the newest
+	commandFormat = 17 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 

@@ -10,21 +10,15 @@ import (
 )
 
 const (
-	// minGrowth and maxGrowth bound how many zeros the log writes at a time to extend a segment that did not come from a spare file. So an
-	// idle partition uses little disk, and a busy one rarely changes the file's length, which makes a sync slower. A write of minGrowth or
+	// minGrowth and maxGrowth bound how many zeros a log without a WAL writes at a time to extend a segment. So an idle
+	// partition uses little disk, and a busy one rarely changes the file's length, which makes a sync slower. A write of minGrowth or
 	// more (less in small segments) gains nothing from zeros written ahead of it: they would only write everything twice.
 	minGrowth = 64 << 10
 	maxGrowth = 1 << 20
-
-	// busyTime is the time in which a quarter of a segment must fill for the log to ask the pool for a spare.
-	busyTime = 15 * time.Second
-	// youngBytes is the capacity below which a segment that is still followed by larger ones asks for no spare. Such a spare is larger than
-	// everything that the log holds. With 256 new partitions, these spares raised the bytes written to the disk from 2.8 to 4.0 for each byte.
-	youngBytes = 8 << 20
 )
 
 // Append writes entries, which must continue the log, and returns when they are durable. It sets Base in
-// them. It needs one pwritev and one fdatasync for each segment that it writes to, usually one of each.
+// them. It usually needs one write and one sync, of the WAL or of the segment.
 // commit is the highest index known to be committed. The log stores it as a hint for the next start.
 //
 // The log keeps the payloads in memory, so the caller must never change or
@@ -94,28 +88,44 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 		size += f
 	}
 	entries = entries[:n]
-	if err := l.grow(s, at.position, at.position+size); err != nil {
+	end := l.encode(s, entries, at, commit)
+	waited, err := l.store(s, at.position, end.position)
+	clear(l.vector)
+	if err != nil {
+		return 0, err
+	}
+	if l.cfg.Observer != nil {
+		l.cfg.Observer.Appended(n, size, waited)
+	}
+	l.publish(entries, at, end, commit)
+	return n, nil
+}
+
+// store makes l.vector, the bytes [pos, end) of s, durable. It returns how long it waited for the sync.
+func (l *Log) store(s *segment, pos, end int64) (time.Duration, error) {
+	if l.usesWAL(end - pos) {
+		began := time.Now()
+		if err := l.writeAhead(s, pos); err == nil {
+			return time.Since(began), nil
+		} else if err != errNoRoom {
+			return 0, l.fail("write", err)
+		}
+	}
+	// The buffer gets its own sync: recovery relies on the zeros after it to tell whether this write is torn.
+	if err := l.flushActive(); err != nil {
+		return 0, err
+	}
+	if err := l.grow(s, pos, end); err != nil {
 		return 0, l.fail("extend segment", err)
 	}
-	end := l.encode(s, entries, at, commit)
-	if _, err := s.file.WriteVAt(l.vector, at.position); err != nil {
+	if _, err := s.file.WriteVAt(l.vector, pos); err != nil {
 		return 0, l.fail("write", err)
 	}
-	clear(l.vector)
-	var began time.Time
-	if l.cfg.Observer != nil {
-		began = time.Now()
-	}
+	began := time.Now()
 	if err := l.cfg.Syncs.sync(s.file); err != nil {
 		return 0, l.fail("sync", err)
 	}
-	if l.cfg.Observer != nil {
-		l.cfg.Observer.Appended(n, size, time.Since(began))
-	}
-	l.publish(entries, at, end, commit)
-	s.writes++
-	l.askForSpare(s, end.position)
-	return n, nil
+	return time.Since(began), nil
 }
 
 // encode fills l.vector with the frames of entries, to be written at position at, and returns the state after them. l.headers holds the
@@ -171,7 +181,7 @@ func (l *Log) grow(s *segment, from, end int64) error {
 	if target <= s.ready {
 		return nil
 	}
-	if !s.large(end - from) {
+	if !s.large(end-from) && !l.cfg.WAL.running() {
 		step := min(max(s.ready, s.leastGrowth()), maxGrowth)
 		target = max(min(roundUp(target, step), s.meta.capacity), target)
 	} else if last := roundUp(end, indexBlock) - indexBlock; from <= s.ready && last > s.ready {
@@ -193,19 +203,6 @@ func (l *Log) zero(s *segment, end int64) error {
 }
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
-
-// askForSpare asks the pool to prepare the file of the next segment, if this
-// segment fills quickly and with writes small enough to benefit from a spare.
-func (l *Log) askForSpare(s *segment, position int64) {
-	if l.cfg.Pool == nil || s.spareAsked || position < s.meta.capacity/4 || s.meta.capacity < min(youngBytes, l.cfg.SegmentBytes) {
-		return
-	}
-	s.spareAsked = true
-	if time.Since(s.began) < busyTime && !s.large(position/s.writes) {
-		fills := int64(l.index.n)*s.meta.capacity < maxItems*position // whether the segment will fill before it has too many entries
-		l.cfg.Pool.want(l.nextCapacity(s.meta.capacity, fills))
-	}
-}
 
 // makeRoom returns an active segment that has room for an entry of size bytes. It begins a new segment if needed.
 func (l *Log) makeRoom(size int64) (*segment, error) {
@@ -327,20 +324,13 @@ func (l *Log) seal(s *segment) {
 // createSegment durably creates the file of a new segment, from a file of the pool if it has one. The writer holds the segment.
 func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 	s := l.newSegment(meta)
-	got := noFile
-	if l.cfg.Pool != nil {
-		var err error
-		if got, err = l.cfg.Pool.take(meta.capacity, s.name()); err != nil {
-			return nil, err
-		}
+	reused, err := l.cfg.Pool.take(meta.capacity, s.name())
+	if err != nil {
+		return nil, err
 	}
-	switch got {
-	case spareFile:
-		s.ready = meta.capacity
-	case usedFile:
-		s.meta.reused = true
-		s.oldBytes.Store(true)
-	case noFile:
+	s.meta.reused = reused
+	s.oldBytes.Store(reused)
+	if !reused {
 		f, err := l.fs.Create(s.name())
 		if err != nil {
 			return nil, err
@@ -355,7 +345,6 @@ func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 		return nil, err
 	}
 	s.meta.end = s.beginning()
-	s.began = time.Now()
 	return s, nil
 }
 
@@ -379,7 +368,7 @@ func (l *Log) writeHeader(s *segment) error {
 func (l *Log) newSegment(meta segmentMeta) *segment {
 	id := identity{cluster: l.cfg.Cluster, partition: l.cfg.Partition, id: meta.id, salt: meta.salt}
 	s := &segment{
-		fs: l.fs, dir: l.dir, id: id, seed: id.seed(), meta: meta, began: time.Now(),
+		fs: l.fs, dir: l.dir, id: id, seed: id.seed(), meta: meta,
 		recycle: func(name string) { recycleFile(l.fs, l.cfg.Pool, name); l.leaving.Add(-1) },
 	}
 	s.oldBytes.Store(meta.reused)

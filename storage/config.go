@@ -34,10 +34,14 @@ type Config struct {
 	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits them.
 	Memory *Memory
 
-	// Pool keeps recycled and spare segment files for all logs of a node. It must use the same
+	// Pool keeps recycled segment files for all logs of a node. It must use the same
 	// FS. Default: the log creates files as it needs them and deletes them after use. On a file
 	// system mounted with discard, each deletion stalls all syncs that run at the same time.
 	Pool *Pool
+
+	// WAL makes small appends durable together with those of other logs. Dir must then be PartitionDir(Partition).
+	// Default: each append syncs the segment.
+	WAL *WAL
 
 	// Syncs limits how many syncs run at once on a node. Default: no limit.
 	Syncs *SyncLimit
@@ -65,10 +69,10 @@ type Config struct {
 // every acknowledgement waits for that goroutine, so the methods must not block.
 type Observer interface {
 	// Appended is called after each write of entries, when they are durable. bytes is the size of the written frames. sync is the time that
-	// the fdatasync took, with the time it waited for its turn (Config.Syncs).
+	// the fdatasync took, with the time it waited for its turn (Config.Syncs or Config.WAL).
 	Appended(entries int, bytes int64, sync time.Duration)
 	// Grew is called before the log extends a file by writing that many zeros, mostly for the entries that it is about to write. The file
-	// system loses at most that many bytes of free space.
+	// system loses at most that many bytes of free space. A checkpoint of the WAL calls it too.
 	Grew(bytes int64)
 }
 
@@ -110,6 +114,9 @@ func (c Config) Validate() error {
 	}
 	if c.Pool != nil && c.FS == nil {
 		errs = append(errs, errors.New("storage: Config.Pool needs Config.FS"))
+	}
+	if c.WAL != nil && (c.FS == nil || c.Dir != PartitionDir(c.Partition)) {
+		errs = append(errs, fmt.Errorf("storage: Config.WAL needs Config.FS, and %s as Config.Dir", PartitionDir(c.Partition)))
 	}
 	return errors.Join(errs...)
 }

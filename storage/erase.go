@@ -8,8 +8,8 @@ import (
 )
 
 // Erase destroys the data of removed logs that recycled files still hold. It deletes the recycled files of the pool. In all logs that are
-// open with this pool, it also cuts off the old bytes after the end of each segment in a recycled file. Spare files stay, because they hold
-// only zeros. When Erase returns nil, the data is gone even after a crash.
+// open with this pool, it also cuts off the old bytes after the end of each segment in a recycled file.
+// When Erase returns nil, the data is gone even after a crash. A WAL has its own Erase.
 //
 // Logs can write during Erase. They get no recycled files, and the files that they drop are deleted.
 func (p *Pool) Erase() error {
@@ -106,7 +106,7 @@ func (l *Log) cutActive() (sealed []*segment, err error) {
 		}
 	}
 	if active != nil && active.oldBytes.Load() {
-		err = l.cutTo(active, active.ready) // zeros reach up to there
+		err = l.cutAfterZeros(active)
 	}
 	if err == nil {
 		l.reading.Add(1)
@@ -114,10 +114,13 @@ func (l *Log) cutActive() (sealed []*segment, err error) {
 	return sealed, err
 }
 
-// cutTo shortens the file of the active segment to size.
-func (l *Log) cutTo(s *segment, size int64) error {
+// cutAfterZeros shortens the file of the active segment to its frames and the zeros after them.
+func (l *Log) cutAfterZeros(s *segment) error {
 	return l.timed(func() error {
-		if err := s.file.Truncate(size); err != nil {
+		if err := l.flushActive(); err != nil {
+			return err
+		}
+		if err := s.file.Truncate(s.ready); err != nil {
 			return err
 		}
 		if err := l.cfg.Syncs.sync(s.file); err != nil {

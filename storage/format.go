@@ -113,6 +113,11 @@
 // differences: Index and Base may skip values, and an index may repeat, because a frame holds what is left of an entry, or a part of that.
 // Index and Base are those of the original entry. The last frame has no records. Its Index and Base are the end of the segment.
 //
+// # Write-ahead log
+//
+// The logs of a node may share a WAL. The last frames of an active segment are then durable only there, and "synced" above
+// includes them: a replay puts them into the segment before Open looks at it. wal_format.go describes the files.
+//
 // # Manifest and snapshot
 //
 // See encodeManifest and encodeSnapshot.

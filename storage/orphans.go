@@ -103,7 +103,8 @@ func removeOrphan(fsys FS, dir, n string, pool *Pool) {
 
 // purge deletes the files of a log whose manifest says that it was removed. It deletes the manifest last, after the other deletions are
 // durable. Otherwise a crash could bring back data without a manifest.
-func purge(fsys FS, dir string) error {
+func (l *Log) purge() error {
+	fsys, dir := l.fs, l.dir
 	names, err := fsys.List(dir)
 	if err != nil {
 		return fmt.Errorf("storage: remove %s: %w", dir, err)
@@ -117,6 +118,9 @@ func purge(fsys FS, dir string) error {
 		}
 	}
 	if err := fsys.SyncDir(dir); err != nil {
+		return fmt.Errorf("storage: remove %s: %w", dir, err)
+	}
+	if err := l.cfg.WAL.forget(l.cfg.Partition); err != nil { // after the deletions, which make room for a checkpoint
 		return fmt.Errorf("storage: remove %s: %w", dir, err)
 	}
 	if err := fsys.Remove(join(dir, manifestName)); err != nil {

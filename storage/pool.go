@@ -12,8 +12,6 @@ const (
 	defaultPoolBytes = 1 << 30
 	maxPoolFiles     = 4096
 
-	// zeroStep is how many bytes are filled with zeros between two syncs, so that syncs of other files never wait long.
-	zeroStep = 1 << 20
 	// zeroWrite is the size of one write of zeros. The page cache keeps pieces as large as the writes that made them, and a small write
 	// later goes through all blocks of its piece. Measured: the time of a write and its fdatasync, relative to pieces of 1 MiB, in two
 	// runs: 0.63 and 0.90 for 304 B, 1.01 and 0.87 for 12 KB, 1.12 and 1.00 for 1 MiB.
@@ -32,30 +30,25 @@ func writeZeros(file File, pos, end int64) error {
 	return nil
 }
 
-// Pool keeps segment files that no log uses, for all logs of a node. It has recycled files, which still hold old bytes, and spare files,
-// which are filled with zeros and ready for use.
+// Pool keeps segment files that no log uses, for all logs of a node. These recycled files still hold old bytes.
 //
 // Logs move files into and out of the pool by renaming them and never delete a file themselves: on a file system mounted with discard, a
-// deletion stalls all syncs that run at the same time (p99.9 rises from 0.9 to 11.5 ms). One goroutine prepares spares, from recycled files
-// if there are any, and deletes files that exceed the limit. If there is no spare, a log takes a recycled file as it is. With each write it
-// then clears the bytes directly after the new end.
+// deletion stalls all syncs that run at the same time (p99.9 rises from 0.9 to 11.5 ms). One goroutine deletes files that exceed the limit.
+// A log takes a recycled file as it is. With each write it then clears the bytes directly after the new end.
 type Pool struct {
 	fs  FS
 	dir string
 	max int64
 
-	working sync.Mutex   // held while files are deleted or filled with zeros; taken before all other locks
+	working sync.Mutex   // held while files are deleted; taken before all other locks
 	moving  sync.RWMutex // read-locked while a file is renamed into or out of the pool; taken before mu
 
 	mu     sync.Mutex // guards the fields below
 	next   uint64     // number of the next file name
 	bytes  int64      // of all files in the pool
 	used   []poolFile // recycled, oldest first
-	spares []poolFile
 	excess []poolFile // files to be deleted
-	wanted []int64    // sizes of the spares that logs asked for
 	closed bool
-	space  Space // may be nil
 
 	logs    map[*Log]struct{} // the logs that are open with this pool
 	erasing bool              // Erase is running: logs can neither take recycled files nor add any
@@ -103,7 +96,7 @@ func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 		p.next = max(p.next, number+1)
 		p.keep(poolFile{name, size})
 	}
-	p.signal()
+	signal(p.wake)
 	return p, nil
 }
 
@@ -121,7 +114,7 @@ func (p *Pool) Close() error {
 	p.closed = true
 	p.mu.Unlock()
 	if !closed {
-		p.signal()
+		signal(p.wake)
 	}
 	if p.done != nil {
 		<-p.done
@@ -131,7 +124,7 @@ func (p *Pool) Close() error {
 
 // keep adds a recycled file to the pool, or marks it for deletion if the pool is full.
 func (p *Pool) keep(f poolFile) {
-	if p.bytes+f.size > p.max || len(p.used)+len(p.spares) >= maxPoolFiles || f.size == 0 {
+	if p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles || f.size == 0 {
 		p.excess = append(p.excess, f)
 		return
 	}
@@ -179,40 +172,28 @@ func (p *Pool) put(name string) error {
 	p.mu.Lock()
 	p.keep(f)
 	p.mu.Unlock()
-	p.signal()
+	signal(p.wake)
 	return nil
 }
 
-// taken says what kind of file take returned.
-type taken int
-
-const (
-	noFile    taken = iota
-	spareFile       // filled with zeros
-	usedFile        // still holds the bytes of its last owner
-)
-
-// take renames a file of the pool to name: a spare of exactly size bytes
-// or, if there is none, the largest recycled file of at most size bytes.
-func (p *Pool) take(size int64, name string) (taken, error) {
+// take renames the largest recycled file of at most size bytes to name, and reports whether there was one. p may be nil.
+func (p *Pool) take(size int64, name string) (bool, error) {
+	if p == nil {
+		return false, nil
+	}
 	p.moving.RLock()
 	defer p.moving.RUnlock()
 	p.mu.Lock()
-	got, from := spareFile, &p.spares
-	i := slices.IndexFunc(p.spares, func(f poolFile) bool { return f.size == size })
-	if i < 0 {
-		got, from = usedFile, &p.used
-		i = p.largestUsedLocked(size)
-	}
+	i := p.largestUsedLocked(size)
 	if i < 0 {
 		p.mu.Unlock()
-		return noFile, nil
+		return false, nil
 	}
-	f := (*from)[i]
-	*from = slices.Delete(*from, i, i+1)
+	f := p.used[i]
+	p.used = slices.Delete(p.used, i, i+1)
 	p.bytes -= f.size
 	p.mu.Unlock()
-	return got, p.fs.Rename(f.name, name)
+	return true, p.fs.Rename(f.name, name)
 }
 
 // largestUsedLocked returns the position in p.used of the largest recycled file of at most size bytes, or -1 if there is none.
@@ -226,50 +207,17 @@ func (p *Pool) largestUsedLocked(size int64) int {
 	return best
 }
 
-// Space manages the free space of the file system that holds a pool.
-type Space interface {
-	// Reserve reports whether the pool may use that many bytes for a spare. The pool calls
-	// Release with the same number when it has used the bytes, or will not use them.
-	Reserve(bytes int64) bool
-	Release(bytes int64)
-}
-
-// SetSpace makes the pool ask s before it uses more space for a spare.
-func (p *Pool) SetSpace(s Space) {
-	p.mu.Lock()
-	p.space = s
-	p.mu.Unlock()
-}
+// SetSpace does nothing.
+//
+// Deprecated: a pool takes no space beyond that of the files that it gets.
+func (p *Pool) SetSpace(Space) {}
 
 // Shrink deletes all files of the pool in the background. Call it if the disk runs out of space.
 func (p *Pool) Shrink() {
 	p.mu.Lock()
-	for _, files := range [][]poolFile{p.used, p.spares} {
-		for _, f := range files {
-			p.bytes -= f.size
-		}
-		p.excess = append(p.excess, files...)
-	}
-	p.used, p.spares, p.wanted = nil, nil, nil // a spare that is being prepared still counts
+	p.excess, p.used, p.bytes = append(p.excess, p.used...), nil, 0
 	p.mu.Unlock()
-	p.signal()
-}
-
-// want asks for a spare of size bytes. The pool prepares it in the background, if the limits allow it.
-func (p *Pool) want(size int64) {
-	p.mu.Lock()
-	if len(p.wanted) < maxPoolFiles {
-		p.wanted = append(p.wanted, size)
-	}
-	p.mu.Unlock()
-	p.signal()
-}
-
-func (p *Pool) signal() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	signal(p.wake)
 }
 
 func (p *Pool) newNameLocked() string {
@@ -291,110 +239,21 @@ func (p *Pool) run() {
 	}
 }
 
-// step does one piece of work and returns true, if there is any: it deletes a file or prepares a spare.
+// step deletes a file that exceeds the limit, and reports whether there was one.
 func (p *Pool) step() bool {
 	p.working.Lock()
 	defer p.working.Unlock()
 	p.mu.Lock()
-	switch {
-	case p.closed:
+	if p.closed || len(p.excess) == 0 {
 		p.mu.Unlock()
 		return false
-	case len(p.excess) > 0:
-		f := p.excess[0]
-		p.excess = p.excess[1:]
-		p.mu.Unlock()
-		_ = p.fs.Remove(f.name) // if this fails, the next start finds the file again
-		return true
-	case len(p.wanted) > 0:
-		size := p.wanted[0]
-		p.wanted = p.wanted[1:]
-		f, ok := p.rawLocked(size)
-		p.mu.Unlock()
-		if ok {
-			p.makeSpare(f, size)
-		}
-		return true
 	}
+	f := p.excess[0]
+	p.excess = p.excess[1:]
 	p.mu.Unlock()
-	return false
+	_ = p.fs.Remove(f.name) // if this fails, the next start finds the file again
+	return true
 }
-
-// rawLocked returns the file to make a spare of size bytes from: the largest recycled file of at most that size or, if there is none, a new
-// file. It counts the file with its new size. ok is false if the pool would become too large.
-func (p *Pool) rawLocked(size int64) (f poolFile, ok bool) {
-	best := p.largestUsedLocked(size)
-	if best >= 0 {
-		f = p.used[best]
-		p.used = slices.Delete(p.used, best, best+1)
-	}
-	for p.bytes-f.size+size > p.max && len(p.used) > 0 { // make room: removed logs may have left many small files
-		p.excess = append(p.excess, p.used[0])
-		p.bytes -= p.used[0].size
-		p.used = slices.Delete(p.used, 0, 1)
-	}
-	if p.bytes-f.size+size > p.max {
-		if best >= 0 {
-			p.used = append(p.used, f)
-		}
-		return poolFile{}, false
-	}
-	if best < 0 {
-		f.name = p.newNameLocked()
-	}
-	p.bytes += size - f.size
-	return f, true
-}
-
-// makeSpare fills f with zeros up to size and adds it to the spares. If anything fails, it marks the file for deletion, because after a
-// failed sync the contents of the file are unknown.
-func (p *Pool) makeSpare(f poolFile, size int64) {
-	err := p.zero(f, size)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f.size = size
-	if err != nil {
-		p.bytes -= size
-		p.excess = append(p.excess, f)
-		return
-	}
-	p.spares = append(p.spares, f)
-}
-
-func (p *Pool) zero(f poolFile, size int64) error {
-	p.mu.Lock()
-	space := p.space
-	p.mu.Unlock()
-	if more := size - f.size; space != nil && more > 0 {
-		if !space.Reserve(more) {
-			return errNoSpare
-		}
-		defer space.Release(more)
-	}
-	open := p.fs.Open
-	if f.size == 0 {
-		open = p.fs.Create
-	}
-	file, err := open(f.name)
-	if err != nil {
-		return err
-	}
-	for pos := int64(0); pos < size && err == nil; pos += zeroStep {
-		p.mu.Lock()
-		closed := p.closed
-		p.mu.Unlock()
-		if closed {
-			err = ErrClosed
-			break
-		}
-		if err = writeZeros(file, pos, min(pos+zeroStep, size)); err == nil {
-			err = file.Sync()
-		}
-	}
-	return errors.Join(err, file.Close())
-}
-
-var errNoSpare = errors.New("storage: not enough space for a spare file")
 
 // makeDir creates dir so that it survives a crash. It syncs the parents even if dir
 // exists, because an earlier process may have created dir and died before it synced them.

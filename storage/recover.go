@@ -94,7 +94,7 @@ func (l *Log) open() error {
 		return fmt.Errorf("storage: sync %s: %w", l.dir, err)
 	}
 	if m.removed {
-		if err := purge(l.fs, l.dir); err != nil {
+		if err := l.purge(); err != nil {
 			return err
 		}
 		return ErrRemoved

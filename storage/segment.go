@@ -6,7 +6,6 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // errGone means that a segment was recycled after a reader had looked it up, or holds nothing more for the reader. The reader must look
@@ -24,12 +23,10 @@ type segment struct {
 	tally   tally             // zero until the sealed segment is counted
 	recycle func(name string) // gives the file to the pool
 
-	ready      int64       // end of the part that belongs to this segment, with the zeros after the frames; used only by the writer
-	began      time.Time   // when the writer began to fill the segment; used only by the writer
-	writes     int64       // writes since began; used only by the writer
-	spareAsked bool        // whether the pool was asked for the next file; used only by the writer
-	hinted     atomic.Bool // there may be a file of hints
-	oldBytes   atomic.Bool // bytes of a previous owner, or of removed entries, may follow the end
+	ready    int64 // end of the part that belongs to this segment, with the zeros after the frames; used only by the writer
+	buffer   writeBuffer
+	hinted   atomic.Bool // there may be a file of hints
+	oldBytes atomic.Bool // bytes of a previous owner, or of removed entries, may follow the end
 
 	building sync.Mutex // held to rebuild the index, so that only one goroutine does; taken before mu
 
@@ -98,6 +95,7 @@ func (s *segment) isDropped() bool {
 
 // forceClose closes the file even if somebody still holds it. The caller has made sure that nobody is reading.
 func (s *segment) forceClose() {
+	s.buffer.abandon()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.gone {
@@ -136,10 +134,14 @@ func (s *segment) recycleLocked() {
 func (s *segment) scanner(end mark) scanner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return scanner{
-		file: s.file, seed: s.seed, chunk: scanChunk, end: end.position, known: end, lenient: true, thin: s.meta.thin,
+	scan := scanner{
+		seed: s.seed, chunk: scanChunk, end: end.position, known: end, lenient: true, thin: s.meta.thin,
 		at: s.beginning(), chained: true,
 	}
+	if s.file != nil {
+		scan.file = s
+	}
+	return scan
 }
 
 // leastGrowth returns the least number of zeros that are written ahead of small writes.

@@ -175,7 +175,7 @@ var table = finish([]Setting{
 	{Key: "storage.segment-bytes", Kind: Bytes, Min: 2 << 20, Max: 1<<32 - 1, field: func(c *Config) any { return &c.SegmentBytes },
 		Doc: "size of the largest segment file"},
 	{Key: "storage.pool-bytes", Kind: Bytes, Min: 1, Max: 1 << 44, field: func(c *Config) any { return &c.PoolBytes },
-		Doc: "bytes of recycled and spare segment files"},
+		Doc: "bytes of recycled segment files"},
 	{Key: "storage.min-free", Kind: Bytes, Min: 1, Max: 1 << 50, None: true, Default: "5 %, at most 1GiB", Example: "1GiB",
 		field: func(c *Config) any { return &c.MinFree },
 		Doc:   "bytes of the file system that stay free. The node refuses publishes before it uses them"},

@@ -42,6 +42,7 @@ type State struct {
 	DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                       bool
 	LogBytes, PoolBytes            int64
+	WAL                            storage.WALStats
 	LogSegments                    int
 	WriteAge                       time.Duration
 	Failed                         bool

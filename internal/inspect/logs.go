@@ -39,7 +39,10 @@ func Open(dir string) (*Logs, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := set.CheckStopped(); err != nil {
+	if err = set.CheckStopped(); err == nil {
+		err = set.addWAL()
+	}
+	if err != nil {
 		set.fs.Close()
 		return nil, err
 	}

@@ -198,7 +198,7 @@ type Config struct {
 
 	// SegmentBytes is the size of the largest segment. Default 64 MiB.
 	SegmentBytes int64
-	// PoolBytes bounds recycled and spare segment files. Default 1 GiB.
+	// PoolBytes bounds recycled segment files. Default 1 GiB.
 	PoolBytes int64
 }
 

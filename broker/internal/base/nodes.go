@@ -15,6 +15,7 @@ type Identity struct {
 	ClusterHex  string   `json:"cluster"` // chosen once, when the cluster began
 	Node        uint64   `json:"node"`
 	Incarnation uint64   `json:"incarnation"`
+	WAL         uint32   `json:"wal,omitempty"` // the id of the write-ahead log that the directory had when the file was read
 }
 
 func (i *Identity) Server() raft.ServerID {

@@ -25,6 +25,8 @@ type Disk struct {
 	logsOpened    atomic.Int64
 	ManyOpened    chan struct{} // gets a signal for each manyLogs logs that are opened
 	Pool          *storage.Pool
+	WAL           *storage.WAL
+	walFailed     time.Time // when StartWAL last failed
 	Hot           *storage.Memory
 	Syncs         *storage.SyncLimit
 	SyncTimes     SyncTimes
@@ -56,7 +58,7 @@ const concurrentSyncs = 16
 
 // Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
 func (dk *Disk) Open() (_ *raft.Stable, err error) {
-	dk.LogFiles = dk.newLogFiles()
+	dk.LogFiles, dk.WAL = dk.newLogFiles(), dk.newWAL()
 	if dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes); err != nil {
 		return nil, fmt.Errorf("segment pool: %w", err)
 	}
@@ -69,6 +71,9 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 				return nil, dk.Data.Missing(name+".db", "the votes of this node")
 			}
 		}
+	}
+	if err := dk.replayWAL(); err != nil {
+		return nil, err
 	}
 	mended := func(path string, damage error) {
 		if !dk.Data.Exists("catalog") {
@@ -99,6 +104,9 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 
 // Close closes what has been opened, and releases the data directory. The logs of partitions must be closed.
 func (dk *Disk) Close() (err error) {
+	if dk.WAL != nil {
+		err = dk.WAL.Close()
+	}
 	if dk.CatalogLog != nil {
 		err = errors.Join(err, dk.CatalogLog.Close())
 	}

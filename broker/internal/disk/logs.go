@@ -2,7 +2,6 @@ package disk
 
 import (
 	"errors"
-	"fmt"
 	"path"
 	"sync/atomic"
 	"time"
@@ -19,7 +18,7 @@ import (
 )
 
 // PartitionDir is the directory of a partition's log. Its name is a number, never a name that a client has chosen.
-func PartitionDir(group uint64) string { return fmt.Sprintf("partitions/%d", group) }
+func PartitionDir(group uint64) string { return storage.PartitionDir(group) }
 
 // newLogFiles returns the file system of the logs. They may use the descriptors that neither connections nor the reserve need, and at least
 // half of the reserve.
@@ -55,7 +54,9 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: o.Sealed,
 		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
 	}
-	cfg.KeepCorrupt = o.Group != cluster.CatalogGroup // the catalog cannot skip a command
+	if o.Group != cluster.CatalogGroup { // the catalog cannot skip a command, and is rarely written
+		cfg.KeepCorrupt, cfg.WAL = true, dk.WAL
+	}
 	if dk.Clustered {
 		cfg.Torn, cfg.KeepTorn = o.Votes.NoteTorn, o.Replicated
 	}
@@ -76,7 +77,7 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 	if !dk.Data.Exists(dir) {
 		return dk.Stable.Forget(group) // the node may have been killed between the two steps
 	}
-	l, err := storage.Open(storage.Config{FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool})
+	l, err := storage.Open(storage.Config{FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool, WAL: dk.WAL})
 	if err == nil {
 		err = l.Remove()
 	}

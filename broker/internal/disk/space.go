@@ -36,8 +36,8 @@ type Space struct {
 
 	mu       sync.Mutex // guards the fields below; never held for long
 	room     int64      // bytes free above the floor at the last look, less what had been admitted by then
-	reserved int64      // bytes that spare segments are about to take
-	released int64      // bytes that spare segments took or gave up since the last look began: room may not show them
+	reserved int64      // bytes that the WAL is about to take
+	released int64      // bytes that the WAL took or gave up since the last look began: room may not show them
 	borrowed int64      // see Borrow
 }
 
@@ -83,8 +83,7 @@ type diskObserver struct {
 // Grew implements storage.Observer.
 func (o diskObserver) Grew(bytes int64) { o.space.CountWrite(bytes) }
 
-// Reserve implements storage.Space. Publishes come before spare segments, so these are made only if as much as the floor stays free above
-// it.
+// Reserve implements storage.Space. Publishes come before the WAL, so it grows only if as much as the floor stays free above it.
 func (s *Space) Reserve(bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,7 +195,6 @@ func (dk *Disk) openSpace() (err error) {
 	if err := dk.lookAtDisk(); err != nil {
 		return err
 	}
-	dk.Pool.SetSpace(&dk.Space)
 	if err := dk.keepReserve(); err != nil { // before the next steps write
 		dk.Log.Warn("the reserve for deletions could not be made", zap.Error(err))
 	}
@@ -253,7 +251,8 @@ func (dk *Disk) sameDisk() error {
 func (dk *Disk) lookAtDisk() error {
 	s := &dk.Space
 	began := s.beginLook()
-	admitted := dk.Budget.Used() // read before free: so what is written meanwhile counts twice, and is never missed
+	// Read before free: so what is written meanwhile counts twice, and is never missed.
+	admitted := dk.Budget.Used() + dk.WAL.Stats().Buffered
 	free, total, err := dk.Data.Fs.Space()
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ func TestLookForgetsNothing(t *testing.T) {
 		}
 		return count
 	}
-	// Spare segments leave as much as the floor free above it.
+	// The WAL leaves as much as the floor free above it.
 	if got := fits(fresh(2*floor + 5*unit)); got != 5 {
 		t.Fatalf("%d fit, want 5", got)
 	}

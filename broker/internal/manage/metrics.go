@@ -62,6 +62,7 @@ func (mg *Manager) Measure() telemetry.State {
 			{Name: "outbound", Used: mg.Outbound.Load(), Limit: cfg.OutboundMemory},
 			{Name: "inbound", Used: mg.Inbound.Load() + mg.InboundReserve.Load(), Limit: cfg.InboundMemory},
 		},
+		WAL:       mg.disk.WAL.Stats(),
 		PoolBytes: mg.disk.Pool.Bytes(), WriteAge: mg.replicas.WriteAge(), Failed: mg.Err() != nil, AuditDropped: mg.guard.Audit.Dropped.Load(),
 		Groups: 1, CommitLag: mg.Catalog.CommitLag(), ConsumerStalled: mg.consumers.StalledFor(), Held: make(map[string]telemetry.Held),
 		CatalogLed: mg.Catalog.Group().Leader() != "", ClockDistrusted: mg.disk.ClockDoubt.Load(),

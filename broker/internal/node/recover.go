@@ -80,6 +80,9 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 	if err := d.Replace(disk.RecoveringMark, nil); err != nil {
 		return err
 	}
+	if _, err := d.ReplayWAL(id.WAL); err != nil {
+		return err
+	}
 	if err := recoverLogs(d, id, me, plan); err != nil {
 		return err
 	}
@@ -113,6 +116,10 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node"}
 	}
+	logs, err := storage.ViewWAL(d.Fs, id.WAL, d.Fs, ".")
+	if err != nil {
+		return nil, nil, err
+	}
 	plan = &Recovery{Cluster: id.ClusterHex, Node: id.Node, Dropped: dropped}
 	for _, node := range slices.Sorted(maps.Keys(state.Nodes)) {
 		if node != id.Node {
@@ -125,7 +132,7 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 			p := RecoveredPartition{Stream: st.Name, Deleted: st.Deleted != 0, Number: uint32(i), group: at.Group,
 				Only: slices.Equal(at.Nodes, []uint64{id.Node}), Copying: slices.Contains(at.Joining, id.Node)}
 			if d.Exists(disk.PartitionDir(at.Group)) { // even a replica that has moved away has more than nothing
-				if err := p.inspect(d.Fs); err != nil {
+				if err := p.inspect(logs); err != nil {
 					return nil, nil, fmt.Errorf("stream %q, partition %d: %w", st.Name, i, err)
 				}
 			}

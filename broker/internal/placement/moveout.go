@@ -55,7 +55,7 @@ func (pl *Placer) leave(stream uint64) {
 		log := pl.Log.With(zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group))
 		err := pl.disk.RemoveLog(disk.PartitionDir(group), group)
 		if err == nil {
-			err = pl.disk.Pool.Erase() // after a purge, nobody would look for the records here
+			err = pl.disk.Erase() // after a purge, nobody would look for the records here
 		}
 		if err != nil {
 			log.Error("the data of a replica that has moved could not be removed; the node will try again", zap.Error(err))

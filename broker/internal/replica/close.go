@@ -84,7 +84,7 @@ func (rs *Replicas) stopStream(st *cluster.Stream, remove bool) {
 		rs.Log.Error("the records of a purged stream could not be removed from the object store; the node will try again", zap.String("stream", st.Name), zap.Error(err))
 		return
 	}
-	if err := rs.disk.Pool.Erase(); err != nil { // retention has recycled some of its segments before
+	if err := rs.disk.Erase(); err != nil { // retention has recycled some of its segments before
 		rs.Log.Error("the data of a purged stream could not be removed from recycled files; the node will try again", zap.String("stream", st.Name), zap.Error(err))
 		return
 	}

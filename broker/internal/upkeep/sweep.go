@@ -57,13 +57,13 @@ func (kp *Keeper) SweepErasures() {
 		if len(swept) == 0 {
 			return
 		}
-		err := kp.disk.Pool.Erase()
+		err := kp.disk.Erase()
 		if err == nil {
 			err = closed.erase(kp) // after the pool, so that it covers a log that is closed meanwhile
 		}
 		if err != nil {
 			if kp.Ctx.Err() == nil {
-				kp.Log.Warn("erased records could not be removed from recycled files; the node will try again", zap.Error(err))
+				kp.Log.Warn("erased records could not be removed from recycled files or the write-ahead log; the node will try again", zap.Error(err))
 			}
 			for _, p := range parts {
 				p.Erasures.Wait(err.Error())

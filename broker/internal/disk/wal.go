@@ -1,0 +1,91 @@
+package disk
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// walIdentityFormat is the format of IdentityFile while the directory has a WAL. Builds without a WAL refuse it.
+	walIdentityFormat = 2
+	// walRetry is how long the node waits after the WAL could not be started.
+	walRetry = time.Minute
+)
+
+// markWAL implements storage.WALConfig.Mark.
+func (d *Dir) markWAL(wal uint32) error {
+	id, err := d.readIdentity()
+	if err != nil || wal == 0 && id.Format == IdentityFormat {
+		return err
+	}
+	if id.Format, id.WAL = IdentityFormat, wal; wal != 0 {
+		id.Format = walIdentityFormat
+	}
+	_, err = d.writeIdentity(id)
+	return err
+}
+
+// ReplayWAL is storage.ReplayWAL for this directory.
+func (d *Dir) ReplayWAL(id uint32) (storage.Replayed, error) {
+	return storage.ReplayWAL(d.Fs, id, d.markWAL)
+}
+
+// newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory. Tiny segments are sealed
+// too often to gain from a large one.
+func (dk *Disk) newWAL() *storage.WAL {
+	cfg, size := dk.Config(), int64(32<<20)
+	for _, limit := range []int64{cfg.MemoryLimit / 32, 16 * cfg.SegmentBytes} {
+		if limit > 0 {
+			size = min(size, limit)
+		}
+	}
+	return storage.NewWAL(storage.WALConfig{FS: dk.Data.Fs, FileBytes: size, Mark: dk.Data.markWAL, Space: &dk.Space, Failed: dk.Fatal})
+}
+
+// replayWAL completes the logs of the partitions after a crash.
+func (dk *Disk) replayWAL() error {
+	began := time.Now()
+	found, err := dk.Data.ReplayWAL(dk.Identity.WAL)
+	if found.Corrupt {
+		dk.Log.Error("the write-ahead log was corrupt or lost. Replicas get what they lack from other nodes; " +
+			"a partition with one replica may have lost its last records. Check the disk")
+	}
+	if found.Logs > 0 {
+		dk.Log.Info("replayed the write-ahead log", zap.Int("partitions", found.Logs), zap.Int64("bytes", found.Bytes),
+			zap.Duration("took", time.Since(began)))
+	}
+	return err
+}
+
+// StartWAL starts the WAL, unless it runs, the disk is full, or the cluster holds its format back. It does not make the
+// cluster use that format, because a clean stop removes the WAL. It reports whether the WAL runs.
+func (dk *Disk) StartWAL() bool {
+	if dk.WAL.Stats().Bytes > 0 {
+		return true
+	}
+	if dk.Space.Full.Load() || time.Since(dk.walFailed) < walRetry || dk.Catalog.State().AllRead(cluster.FormatWAL) != nil {
+		return false
+	}
+	err := dk.WAL.Start()
+	if err != nil {
+		if dk.walFailed.IsZero() {
+			dk.Log.Warn("the write-ahead log is off, so publishes to many partitions are slower; the node keeps trying", zap.Error(err))
+		}
+		dk.walFailed = time.Now()
+	}
+	return err == nil
+}
+
+// KeepStartingWAL calls StartWAL until the WAL runs or the node stops.
+func (dk *Disk) KeepStartingWAL() {
+	for !dk.StartWAL() && dk.Pause(time.Second) {
+	}
+}
+
+// Erase destroys the copies of removed records that recycled files and the WAL still have.
+func (dk *Disk) Erase() error { return errors.Join(dk.Pool.Erase(), dk.WAL.Erase()) }

@@ -1,0 +1,50 @@
+package inspect
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// addWAL lets the logs show the records that a crashed node has left in its write-ahead log.
+func (s *Logs) addWAL() error {
+	logs, err := filepath.Abs(s.base)
+	if err == nil {
+		logs, err = filepath.EvalSymlinks(logs)
+	}
+	if err != nil {
+		return cannotLook(s.base, err)
+	}
+	data, dir := logs, "."
+	switch up := filepath.Dir(logs); {
+	case s.whole:
+	case filepath.Base(logs) == "partitions":
+		data, dir = up, "partitions"
+	case filepath.Base(up) == "partitions":
+		data, dir = filepath.Dir(up), "partitions/"+filepath.Base(logs)
+	}
+	files, err := storage.ReadFS(data)
+	if err != nil {
+		return cannotLook(data, err)
+	}
+	defer files.Close()
+	var identity struct{ WAL uint32 }
+	if b, err := os.ReadFile(filepath.Join(data, "node.json")); err == nil {
+		_ = json.Unmarshal(b, &identity) // the WAL has a second copy of its id
+	}
+	view, err := storage.ViewWAL(files, identity.WAL, s.fs.FS, dir)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return cannotLook(data, fs.ErrPermission)
+	case err != nil:
+		return &problem.Error{ID: explain.DataDirDamaged, What: "the logs in " + data + " are incomplete", Err: err, Code: problem.ExitDataDir}
+	}
+	s.fs.FS = view
+	return nil
+}

@@ -1,0 +1,155 @@
+package storage
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"syscall"
+)
+
+const (
+	// smallWrite is the size from which a write goes directly to its segment. Writing it twice would cost more than a sync.
+	smallWrite = 64 << 10
+	// mostBuffered limits the buffer of one segment, because its appends wait while it is flushed.
+	mostBuffered = 512 << 10
+)
+
+// errDiskFull means that a flush found no space. It has lost nothing, and can be repeated.
+var errDiskFull = errors.New("storage: a checkpoint needs free disk space")
+
+// writeBuffer has the last frames of an active segment, which are durable only in the WAL. The segment's file gets them
+// in one write, directly before a sync. So the file never needs to keep its descriptor.
+//
+// The writer flushes the buffer before it changes the file or the manifest. While the buffer has frames, changing
+// guards segment.ready.
+type writeBuffer struct {
+	changing sync.Mutex // held during an append to the WAL, and during a flush; taken after Log.writeMu
+	log      *Log
+	failed   error
+	lap      uint64 // of the last record; guarded by WAL.writing
+
+	mu     sync.Mutex // guards frames for readers; never held during a system call
+	frames overlay
+}
+
+// overlay is bytes that take the place of those at [from, end) in a file. They never change.
+type overlay struct {
+	from, end int64
+	pieces    [][]byte
+}
+
+// readAt reads from file as if it had the bytes.
+func (o overlay) readAt(file io.ReaderAt, b []byte, pos int64) (n int, err error) {
+	end := pos + int64(len(b))
+	if pos < o.from || end > o.end {
+		if n, err = file.ReadAt(b, pos); end <= o.from || pos >= o.end || err != nil && !errors.Is(err, io.EOF) {
+			return n, err
+		}
+		clear(b[n:])
+	}
+	at := o.from
+	for _, p := range o.pieces {
+		if at < end && at+int64(len(p)) > pos {
+			copy(b[max(at-pos, 0):], p[max(pos-at, 0):])
+		}
+		at += int64(len(p))
+	}
+	if n = max(n, int(min(end, o.end)-pos)); n < len(b) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+// ReadAt reads the file together with its buffer. The caller holds the segment.
+func (s *segment) ReadAt(b []byte, pos int64) (int, error) {
+	s.buffer.mu.Lock()
+	frames := s.buffer.frames
+	s.buffer.mu.Unlock()
+	return frames.readAt(s.file, b, pos)
+}
+
+func (b *writeBuffer) set(frames overlay) {
+	b.log.cfg.WAL.buffered.Add(frames.end - frames.from - (b.frames.end - b.frames.from))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.frames = frames
+}
+
+// usesWAL reports whether the next write, of size bytes, belongs in the WAL. A small write between large ones does not:
+// the next large one would have to flush it with another sync.
+func (l *Log) usesWAL(size int64) bool {
+	l.usualWrite += (size - l.usualWrite) / 4
+	return l.cfg.WAL.running() && max(size, l.usualWrite) < smallWrite
+}
+
+// writeAhead makes l.vector, the frames at pos in s, durable in the WAL. It returns errNoRoom if the WAL cannot take them.
+func (l *Log) writeAhead(s *segment, pos int64) error {
+	b := &s.buffer
+	if !b.changing.TryLock() {
+		b.changing.Lock()
+		l.nextStep()
+	}
+	defer b.changing.Unlock()
+	if b.failed != nil || b.frames.end-b.frames.from >= mostBuffered {
+		if err := s.flushLocked(); err != nil {
+			return err
+		}
+	}
+	r := walRecord{partition: s.id.partition, segment: s.id.id, seed: s.seed,
+		flushed: cmp.Or(b.frames.from, pos), position: pos, frames: bytes.Join(l.vector, nil)}
+	if err := l.cfg.WAL.append(s, r); err != nil {
+		return err
+	}
+	b.log = l
+	b.set(overlay{r.flushed, r.end(), append(b.frames.pieces, r.frames)})
+	return nil
+}
+
+// flush writes the buffer to the file, and syncs that. Any goroutine may call it.
+func (s *segment) flush() error {
+	s.buffer.changing.Lock()
+	defer s.buffer.changing.Unlock()
+	return s.flushLocked()
+}
+
+func (s *segment) flushLocked() error {
+	b := &s.buffer
+	if b.failed != nil || b.frames.pieces == nil {
+		return b.failed
+	}
+	err := b.log.grow(s, b.frames.from, b.frames.end)
+	if err == nil {
+		_, err = s.file.WriteVAt(b.frames.pieces, b.frames.from)
+	}
+	b.failed = b.log.cfg.Syncs.sync(s.file) // also after an error, so that the file may give up its descriptor
+	b.log.nextStep()
+	if b.failed == nil && errors.Is(err, syscall.ENOSPC) {
+		return fmt.Errorf("%w: %w", errDiskFull, err)
+	}
+	if b.failed = cmp.Or(err, b.failed); b.failed == nil {
+		b.set(overlay{})
+	}
+	return b.failed
+}
+
+// flushActive flushes the active segment, if there is one. Only writers may call it.
+func (l *Log) flushActive() error {
+	if s := l.activeLocked(); s != nil {
+		if err := s.flush(); err != nil {
+			return l.fail("write", err)
+		}
+	}
+	return nil
+}
+
+// abandon is called before the file is closed. If a failure has left frames in the buffer, the WAL must keep them.
+func (b *writeBuffer) abandon() {
+	b.changing.Lock()
+	defer b.changing.Unlock()
+	if b.failed == nil && b.frames.pieces != nil {
+		b.failed = ErrClosed
+	}
+}

@@ -1,0 +1,208 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+)
+
+const (
+	// walStep is the first size of a file. It is also how much is written between two syncs while a file grows or is
+	// erased, so that other syncs never wait long.
+	walStep = 1 << 20
+	// walGrowth is the factor by which a file grows after a lap has filled it.
+	walGrowth = 8
+)
+
+// Space manages the free space of a file system.
+type Space interface {
+	// Reserve reports whether that many bytes may be used for a file that only saves time. Release follows with the same
+	// number when the bytes are used, or will not be.
+	Reserve(bytes int64) bool
+	Release(bytes int64)
+}
+
+// walFile is one of the two files of a WAL. All its blocks are written before it is used, so a sync changes no metadata
+// and a write needs no free space.
+type walFile struct {
+	file     File
+	seed     uint32
+	size     int64
+	lap      uint64
+	end      int64      // of this lap
+	used     int64      // the end of the longest lap since the file was erased
+	filled   bool       // a write of this lap did not fit
+	segments []*segment // with records in this lap
+}
+
+func (f *walFile) fits(size int64) bool { return f.end+size < f.size }
+
+// write durably adds sectors to the lap.
+func (f *walFile) write(sectors []byte) error {
+	sealSectors(sectors, f.seed, f.lap, f.end)
+	if _, err := f.file.WriteAt(sectors, f.end); err != nil {
+		return err
+	}
+	f.end += int64(len(sectors))
+	f.used = max(f.used, f.end)
+	return f.file.Sync()
+}
+
+// begin begins a lap. A replay then ignores the records that the file has.
+func (f *walFile) begin(lap uint64) error {
+	f.lap, f.end, f.segments, f.filled = lap, 0, nil, false
+	return f.write(make([]byte, walBlock))
+}
+
+// blank durably fills [pos, end) with unused sectors. It returns errNoRoom if the disk is full.
+func (f *walFile) blank(pos, end int64) error {
+	// The page cache keeps pieces as large as the writes that made them, and a later write pays for its whole piece.
+	for block := make([]byte, walBlock); pos < end; {
+		sealSectors(block, f.seed, 0, pos)
+		if _, err := f.file.WriteAt(block, pos); errors.Is(err, syscall.ENOSPC) {
+			return errNoRoom
+		} else if err != nil {
+			return err
+		}
+		if pos += walBlock; pos%walStep == 0 || pos == end {
+			if err := f.file.Sync(); err != nil {
+				return err
+			}
+			f.size = max(f.size, pos)
+		}
+	}
+	return nil
+}
+
+// grow extends f to size, or to the limit. It returns errNoRoom if the disk has too little space.
+func (w *WAL) grow(f *walFile, size int64) error {
+	size = min(size, w.cfg.FileBytes)
+	if more := size - f.size; w.cfg.Space != nil && more > 0 {
+		if !w.cfg.Space.Reserve(more) {
+			return errNoRoom
+		}
+		defer w.cfg.Space.Release(more)
+	}
+	return f.blank(f.size, size)
+}
+
+// Start creates the files, and lets the logs use them. After an error it may be called again. It must not run at the
+// same time as Close.
+func (w *WAL) Start() error {
+	if err := w.start(); err != nil {
+		return fmt.Errorf("storage: start the write-ahead log: %w", err)
+	}
+	w.done = make(chan struct{})
+	go w.run()
+	return nil
+}
+
+// start does what Start does, but starts no goroutine.
+func (w *WAL) start() (err error) {
+	w.checkpointing.Lock()
+	defer w.checkpointing.Unlock()
+	fsys := w.cfg.FS
+	if err := removeWAL(fsys, w.cfg.Mark); err != nil { // of an earlier attempt
+		return err
+	}
+	w.active, w.older, w.free = &walFile{lap: firstLap}, &walFile{lap: firstLap + 1}, true
+	defer func() {
+		if err != nil {
+			w.closeFiles()
+			_ = removeWAL(fsys, w.cfg.Mark) // or else by the next attempt, or by ReplayWAL
+		}
+	}()
+	if err := makeDir(fsys, walDir); err != nil {
+		return err
+	}
+	for _, f := range []*walFile{w.active, w.older} {
+		f.seed = walSeed(w.id, f.lap)
+		if f.file, err = fsys.Create(walName(f.lap)); err != nil {
+			return err
+		}
+		if err := w.grow(f, walStep); err != nil {
+			return err
+		}
+		if err := f.begin(f.lap); err != nil {
+			return err
+		}
+	}
+	if err := fsys.SyncDir(walDir); err != nil {
+		return err
+	}
+	if err := w.cfg.Mark(w.id); err != nil {
+		return err
+	}
+	if w.note, err = fsys.Create(WALNote); err != nil {
+		return err
+	}
+	if err := errors.Join(w.noteLap(w.older.lap), w.note.Sync(), fsys.SyncDir(".")); err != nil {
+		return err
+	}
+	w.bytes.Store(w.active.size + w.older.size)
+	w.on.Store(true)
+	return nil
+}
+
+// noteLap needs no sync: with an older note, a replay only notices less.
+func (w *WAL) noteLap(lap uint64) error {
+	_, err := w.note.WriteAt(encodeWALNote(w.id, lap), 0)
+	return err
+}
+
+// Close writes all records to their segments, and removes the files and the mark. After a failure they stay.
+func (w *WAL) Close() error {
+	if !w.running() {
+		return nil
+	}
+	if close(w.stop); w.done != nil {
+		<-w.done
+	}
+	w.checkpointing.Lock()
+	defer w.checkpointing.Unlock()
+	w.writing.Lock()
+	w.on.Store(false)
+	segments := append(w.older.segments, w.active.segments...)
+	w.writing.Unlock()
+	w.closeFiles()
+	w.bytes.Store(0)
+	if err := w.flush(segments); err != nil {
+		return err
+	}
+	return removeWAL(w.cfg.FS, w.cfg.Mark)
+}
+
+func (w *WAL) closeFiles() {
+	for _, f := range []*File{&w.active.file, &w.older.file, &w.note} {
+		if *f != nil {
+			_, *f = (*f).Close(), nil // all records are synced
+		}
+	}
+}
+
+// removeWAL removes what exists of a WAL whose records are in the segments. The note never exists without the mark, nor
+// the mark without the files.
+func removeWAL(fsys FS, mark func(uint32) error) error {
+	remove := func(dir string, names ...string) error {
+		for _, name := range names {
+			if err := fsys.Remove(name); err != nil && !isMissing(err) {
+				return err
+			}
+		}
+		return fsys.SyncDir(dir)
+	}
+	if _, err := fsys.List(walDir); isMissing(err) {
+		return mark(0)
+	}
+	if err := remove(".", WALNote); err != nil {
+		return err
+	}
+	if err := mark(0); err != nil {
+		return err
+	}
+	if err := remove(walDir, walName(0), walName(1)); err != nil { // durably, because an erasure would not find them
+		return err
+	}
+	_ = fsys.Remove(walDir) // an empty directory does no harm
+	return nil
+}

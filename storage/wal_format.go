@@ -1,0 +1,229 @@
+package storage
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"slices"
+)
+
+// The files of a WAL, below the root of the FS:
+//
+//	wal/0, wal/1     take turns. Each turn is a lap, and lap n is in file n%2
+//	checkpoint.seen  Envelope | ID u32 | Lap u64: the newest lap that has a file. It reveals an old copy of the WAL
+//
+// Every sector of a file has a checksum, even an unused one. So a sector that a crash has left out of a write is valid
+// and of an earlier lap, and any other bad sector is corrupt:
+//
+//	0     4     12      14       16        512
+//	+-----+-----+-------+--------+-- ... --+
+//	| CRC | Lap | First | Blocks | Content |
+//	+-----+-----+-------+--------+-- ... --+
+//
+//	CRC     u32  of the rest; starts from the sum of the WAL's ID, the file's number and the sector's position
+//	Lap     u64  0 in a sector that was never used, or was erased
+//	First   u16  the first 4 KiB block of the write that has this sector
+//	Blocks  u16  the length of that write
+//
+// A write has whole blocks, so it never touches an earlier one. Block 0 has an empty write that begins the lap. The last
+// block stays unused, so a file that ends after a write is truncated. The contents of a write's sectors are, joined:
+//
+//	Count u32 | Item... | Frames... | Zeros | Item... | Count u32
+//
+//	Item: Partition u64 | Segment u64 | Seed u32 | Flushed u32 | Position u32 | Length u32
+//
+// An item says that the next Length bytes of Frames belong at Position in a segment, whose file was synced up to Flushed.
+// The items are stored twice, so that a corrupt write still tells which logs it covers.
+const (
+	walDir = "wal"
+	// WALNote is the file without which ReplayWAL accepts that records are lost.
+	WALNote  = "checkpoint.seen"
+	magicWAL = "TWWALNTE"
+
+	walBlock      = 4 << 10
+	sectorHead    = 16
+	sectorContent = sectorBytes - sectorHead
+	blockSectors  = walBlock / sectorBytes
+	walItemBytes  = 32
+	walNoteBytes  = envelopeBytes + 4 + 8
+	firstLap      = 2
+	maxWALBytes   = 128 << 20 // of one file; blocks have 16-bit numbers
+)
+
+func walName(lap uint64) string { return fmt.Sprintf("%s/%d", walDir, lap%2) }
+
+// PartitionDir is the directory that a log must have to use a WAL.
+func PartitionDir(partition uint64) string { return fmt.Sprintf("partitions/%d", partition) }
+
+// walRecord is one write to a segment.
+type walRecord struct {
+	partition, segment uint64
+	seed               uint32
+	flushed, position  int64
+	frames             []byte
+
+	corrupt bool // some of the bytes are from a bad sector
+	torn    bool // some are missing from the last write
+}
+
+func (r *walRecord) end() int64 { return r.position + int64(len(r.frames)) }
+
+// sectorTag is the header of a sector.
+type sectorTag struct {
+	lap           uint64
+	first, blocks int
+	valid         bool
+}
+
+func walSeed(id uint32, lap uint64) uint32 { return id + uint32(lap%2) }
+
+// sealSectors fills in the headers of the sectors in b, which is one write at pos.
+func sealSectors(b []byte, seed uint32, lap uint64, pos int64) {
+	le := binary.LittleEndian
+	for at := 0; at < len(b); at += sectorBytes {
+		s := b[at : at+sectorBytes]
+		le.PutUint64(s[4:], lap)
+		le.PutUint16(s[12:], uint16(pos/walBlock))
+		le.PutUint16(s[14:], uint16(len(b)/walBlock))
+		le.PutUint32(s, crc32.Update(seed+uint32(pos)+uint32(at), castagnoli, s[4:]))
+	}
+}
+
+// writeBytes returns the size of a write with these records.
+func writeBytes(records []walRecord) int64 {
+	content := 2 * (4 + walItemBytes*len(records))
+	for i := range records {
+		content += len(records[i].frames)
+	}
+	return roundUp(int64(content), blockSectors*sectorContent) / sectorContent * sectorBytes
+}
+
+// encodeWrite puts records into the sectors of b, which has writeBytes.
+func encodeWrite(b []byte, records []walRecord) {
+	clear(b)
+	put := func(at int, p []byte) int {
+		for len(p) > 0 {
+			sector := b[at/sectorContent*sectorBytes:][sectorHead:sectorBytes]
+			n := copy(sector[at%sectorContent:], p)
+			at, p = at+n, p[n:]
+		}
+		return at
+	}
+	le, item := binary.LittleEndian, make([]byte, 0, walItemBytes)
+	end, count := len(b)/sectorBytes*sectorContent-4, le.AppendUint32(item, uint32(len(records)))
+	put(end, count)
+	front, back := put(0, count), end-walItemBytes*len(records)
+	frames := front + walItemBytes*len(records)
+	for i := range records {
+		r := &records[i]
+		item = le.AppendUint64(le.AppendUint64(item[:0], r.partition), r.segment)
+		for _, v := range [...]uint32{r.seed, uint32(r.flushed), uint32(r.position), uint32(len(r.frames))} {
+			item = le.AppendUint32(item, v)
+		}
+		front, back, frames = put(front, item), put(back, item), put(frames, r.frames)
+	}
+}
+
+// walImage is a file of a WAL in memory.
+type walImage struct {
+	lap     uint64 // the newest of any sector
+	tags    []sectorTag
+	content []byte // of all sectors, joined
+}
+
+// decodeSectors takes over b, the bytes of a file.
+func decodeSectors(b []byte, seed uint32) *walImage {
+	le, im := binary.LittleEndian, &walImage{tags: make([]sectorTag, len(b)/sectorBytes), content: b[:0]}
+	for i := range im.tags {
+		s := b[i*sectorBytes:][:sectorBytes]
+		t := sectorTag{le.Uint64(s[4:]), int(le.Uint16(s[12:])), int(le.Uint16(s[14:])), true}
+		if block := i / blockSectors; t.first <= block && block < t.first+t.blocks &&
+			le.Uint32(s) == crc32.Update(seed+uint32(i*sectorBytes), castagnoli, s[4:]) {
+			im.tags[i], im.lap = t, max(im.lap, t.lap)
+		}
+		im.content = append(im.content, s[sectorHead:]...)
+	}
+	return im
+}
+
+func (im *walImage) current(t sectorTag) bool { return t.valid && t.lap == im.lap }
+func (im *walImage) earlier(t sectorTag) bool { return t.valid && t.lap < im.lap }
+
+// readable reports whether the blocks [from, to) have a valid sector.
+func (im *walImage) readable(from, to int) bool {
+	tags := im.tags[min(from*blockSectors, len(im.tags)):min(to*blockSectors, len(im.tags))]
+	return slices.ContainsFunc(tags, func(t sectorTag) bool { return t.valid })
+}
+
+// under returns the tags of the sectors that have the content [from, to).
+func (im *walImage) under(from, to int) []sectorTag {
+	return im.tags[from/sectorContent : (to+sectorContent-1)/sectorContent]
+}
+
+func (im *walImage) intact(from, to int) bool {
+	return !slices.ContainsFunc(im.under(from, to), func(t sectorTag) bool { return !im.current(t) })
+}
+
+// records returns the records of the lap, in order. complete is false if corruption may hide others.
+func (im *walImage) records() (all []walRecord, complete bool) {
+	var writes []sectorTag
+	next, complete := 1, true
+	for i, t := range im.tags {
+		if im.earlier(t) {
+			clear(im.content[i*sectorContent:][:sectorContent])
+		} else if im.current(t) && t.first >= next {
+			complete = complete && t.first == next
+			writes, next = append(writes, t), t.first+t.blocks
+		}
+	}
+	for i, w := range writes {
+		from, to := w.first*blockSectors*sectorContent, (w.first+w.blocks)*blockSectors*sectorContent
+		if to > len(im.content) {
+			return all, false
+		}
+		torn := i == len(writes)-1 && slices.ContainsFunc(im.under(from, to), im.earlier)
+		records, ok := im.decodeWrite(from, to, torn)
+		all, complete = append(all, records...), complete && (ok || torn)
+	}
+	return all, complete && im.readable(next, next+1)
+}
+
+// decodeWrite decodes the write with the content [from, to). It fails if both copies of the items are bad.
+func (im *walImage) decodeWrite(from, to int, torn bool) (records []walRecord, ok bool) {
+	le, room := binary.LittleEndian, uint32((to-from-8)/2/walItemBytes)
+	var items []byte
+	if n := le.Uint32(im.content[from:]); n <= room && im.intact(from, from+4+int(n)*walItemBytes) {
+		items = im.content[from+4:][:n*walItemBytes]
+	} else if n := le.Uint32(im.content[to-4:]); n <= room && im.intact(to-4-int(n)*walItemBytes, to) {
+		items = im.content[to-4-int(n)*walItemBytes : to-4]
+	} else {
+		return nil, false
+	}
+	at := from + 4 + len(items)
+	for item := range slices.Chunk(items, walItemBytes) {
+		r := walRecord{partition: le.Uint64(item), segment: le.Uint64(item[8:]), seed: le.Uint32(item[16:]),
+			flushed: int64(le.Uint32(item[20:])), position: int64(le.Uint32(item[24:]))}
+		length := le.Uint32(item[28:])
+		if length > uint32(to-at) || r.flushed < headerBytes || r.position < r.flushed || r.position-r.flushed > maxWALBytes {
+			return nil, false
+		}
+		r.frames = im.content[at:][:length]
+		r.corrupt = !im.intact(at, at+len(r.frames))
+		r.torn = torn && r.corrupt
+		records, at = append(records, r), at+len(r.frames)
+	}
+	return records, true
+}
+
+func encodeWALNote(id uint32, lap uint64) []byte {
+	b := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(make([]byte, envelopeBytes), id), lap)
+	sealEnvelope(b, magicWAL)
+	return b
+}
+
+func decodeWALNote(b []byte) (id uint32, lap uint64, ok bool) {
+	if len(b) != walNoteBytes || openEnvelope(b, magicWAL, WALNote) != nil {
+		return 0, 0, false
+	}
+	return binary.LittleEndian.Uint32(b[envelopeBytes:]), binary.LittleEndian.Uint64(b[envelopeBytes+4:]), true
+}
