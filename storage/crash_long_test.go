@@ -9,7 +9,10 @@ import (
 )
 
 func TestCrash(t *testing.T) {
-	for name, from := range map[string]pooling{"no pool": noPool, "prepared segments": prepared, "recycled segments": recycled} {
+	for name, from := range map[string]pooling{
+		"no pool": noPool, "small writes": pooled, "recycled segments": recycled,
+		"WAL": withWAL, "WAL and recycled segments": recycled + withWAL,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			failures := 0

@@ -33,18 +33,23 @@ type scenario struct {
 
 var errViolation = errors.New("violation")
 
-// pooling says where a scenario gets its segment files from.
+// pooling says where a scenario gets its segment files from, and whether it has a WAL.
 type pooling int
 
 const (
 	noPool   pooling = iota
-	prepared         // spare files, if the pool had time to prepare them
-	recycled         // recycled files that hold old bytes
+	pooled           // recycled files, for small writes
+	recycled         // recycled files that keep most of their old bytes
+
+	withWAL pooling = 4 // added to one of the others
 )
 
 func newScenario(fsys *crashfs.FS, from pooling) *scenario {
 	s := &scenario{fs: fsys, rng: rand.New(rand.NewPCG(1, 2)), size: 1}
 	s.cfg = storage.Config{FS: fsys, Dir: "partitions/7", Cluster: [16]byte{1, 2, 3}, Partition: 7, SegmentBytes: 8 << 10, HotBytes: 2 << 10}
+	if from&withWAL != 0 {
+		s.cfg.WAL, from = new(storage.WAL), from-withWAL // replaced in open, like the pool
+	}
 	if from != noPool {
 		s.cfg.Pool = &storage.Pool{} // replaced in open; a non-nil pool makes open create one
 	}
@@ -63,6 +68,17 @@ func (s *scenario) open() error {
 			return err
 		}
 		s.pool, s.cfg.Pool = pool, pool
+	}
+	if s.cfg.WAL != nil {
+		if _, err := replay(s.fs); err != nil {
+			s.log = nil
+			return err
+		}
+		s.cfg.WAL = storage.NewWAL(storage.WALConfig{FS: s.fs, FileBytes: max(s.cfg.SegmentBytes, 32<<10), Mark: markIn(s.fs)})
+		if err := s.cfg.WAL.StartIdle(); err != nil {
+			s.log = nil
+			return err
+		}
 	}
 	l, err := storage.Open(s.cfg)
 	s.log = l
@@ -166,9 +182,11 @@ func (s *scenario) reopen() error {
 }
 
 func (s *scenario) work() error {
-	if s.pool != nil && s.size == 1 {
-		s.pool.Want(8 << 10)
+	if s.pool != nil {
 		s.pool.Work()
+	}
+	if s.cfg.WAL != nil {
+		return s.cfg.WAL.FreeOlder()
 	}
 	return nil
 }
@@ -356,7 +374,7 @@ func (s *scenario) crash(stop int, seeds uint64, report func(error)) (ended bool
 }
 
 func TestCrashSettled(t *testing.T) {
-	for name, from := range map[string]pooling{"no pool": noPool, "recycled segments": recycled} {
+	for name, from := range map[string]pooling{"no pool": noPool, "recycled segments": recycled, "WAL": pooled + withWAL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			failures := 0
@@ -386,7 +404,7 @@ func TestCrashFindsMissingSyncs(t *testing.T) {
 		"sync":    func(f *crashfs.FS) { f.SyncLies = true },
 		"syncdir": func(f *crashfs.FS) { f.SyncDirLies = true },
 	} {
-		for _, from := range []pooling{noPool, recycled} {
+		for _, from := range []pooling{noPool, recycled, withWAL} {
 			t.Run(fmt.Sprintf("%s, pool %d", name, from), func(t *testing.T) {
 				violations := 0
 				for stop := 1; !crash(lie, from, stop, 3, func(error) { violations++ }); stop += 5 {
@@ -404,7 +422,7 @@ func TestCrashFindsMissingSyncs(t *testing.T) {
 func TestCrashRemove(t *testing.T) {
 	for stop := 1; ; stop++ {
 		fsys := crashfs.New()
-		s := newScenario(fsys, prepared)
+		s := newScenario(fsys, pooled+withWAL)
 		for _, op := range []func() error{s.open, func() error { return s.append(4, 3000, 1) }, func() error { return s.save(2) }} {
 			if err := op(); err != nil {
 				t.Fatal(err)

@@ -1,5 +1,10 @@
 package storage
 
+import (
+	"runtime"
+	"sync"
+)
+
 // This file gives the tests outside the package access to its internals.
 
 // NewIdlePool does what NewPool does, but starts no goroutine. The test calls Work to do the pool's work.
@@ -13,14 +18,30 @@ func (p *Pool) Work() {
 	}
 }
 
-// Want asks for a spare.
-func (p *Pool) Want(size int64) { p.want(size) }
+// StartIdle does what Start does, but starts no goroutine. The test makes the checkpoints.
+func (w *WAL) StartIdle() error { return w.start() }
 
-// Spares returns the number of spare files.
-func (p *Pool) Spares() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.spares)
+// FreeOlder makes the checkpoint that follows a full lap.
+func (w *WAL) FreeOlder() error {
+	w.checkpointing.Lock()
+	defer w.checkpointing.Unlock()
+	return w.checkpoint(false, false)
+}
+
+// Together runs appends so that they share one write, in this order.
+func (w *WAL) Together(appends ...func()) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	for i, do := range appends {
+		all.Go(do)
+		for joined := false; !joined; runtime.Gosched() {
+			w.mu.Lock()
+			joined = w.next != nil && len(w.next.records) > i
+			w.mu.Unlock()
+		}
+	}
 }
 
 // Used returns the number of recycled files.

@@ -159,7 +159,7 @@ func TestHotBytes(t *testing.T) {
 	}
 }
 
-func TestPoolRecyclesAndPrepares(t *testing.T) {
+func TestPoolRecycles(t *testing.T) {
 	fsys := crashfs.New()
 	pool, err := storage.NewIdlePool(fsys, "pool", 320<<10)
 	if err != nil {
@@ -169,16 +169,7 @@ func TestPoolRecyclesAndPrepares(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, l, 48, 900) // more than half a segment at once, as a busy log writes
-	pool.Work()
-	if pool.Spares() != 1 {
-		t.Fatalf("%d spares", pool.Spares())
-	}
-	put(t, l, 32, 900)
-	if pool.Spares() != 0 {
-		t.Errorf("the spare was not used")
-	}
-	put(t, l, 192, 900)
+	put(t, l, 272, 900)
 	if err := l.SaveSnapshot(storage.Snapshot{Index: 272, Term: 1, Offset: 272}); err != nil {
 		t.Fatal(err)
 	}
@@ -188,11 +179,6 @@ func TestPoolRecyclesAndPrepares(t *testing.T) {
 	recycled := pool.Used()
 	if recycled == 0 {
 		t.Fatal("nothing was recycled")
-	}
-	pool.Want(64 << 10)
-	pool.Work()
-	if pool.Spares() == 0 || pool.Used() == recycled {
-		t.Errorf("%d spares were made, none from the %d recycled files", pool.Spares(), recycled)
 	}
 	if err := l.Remove(); err != nil {
 		t.Fatal(err)
@@ -210,19 +196,20 @@ func TestPoolRecyclesAndPrepares(t *testing.T) {
 		t.Errorf("the pool keeps %d bytes", total)
 	}
 	again, err := storage.NewIdlePool(fsys, "pool", 320<<10)
-	if err != nil || again.Used() == 0 || again.Spares() != 0 {
-		t.Errorf("a new pool finds %d used, %d spares, %v", again.Used(), again.Spares(), err)
+	if err != nil || again.Used() == 0 {
+		t.Fatalf("a new pool finds no files: %v", err)
+	}
+	again.Shrink()
+	if again.Work(); again.Bytes() != 0 || len(fsys.Files()) != 0 {
+		t.Errorf("after Shrink, the pool counts %d bytes, and %v are left", again.Bytes(), fsys.Files())
 	}
 }
 
-func TestPoolStopsInTheMiddle(t *testing.T) {
+func TestPoolClosesTwice(t *testing.T) {
 	fsys := crashfs.New()
 	pool, err := storage.NewPool(fsys, "pool", 64<<20)
 	if err != nil {
 		t.Fatal(err)
-	}
-	for range 8 {
-		pool.Want(8 << 20)
 	}
 	if err := pool.Close(); err != nil {
 		t.Error(err)
@@ -442,28 +429,7 @@ func ExampleLog_Reader() {
 	// 3 <nil>
 }
 
-// A busy log asks for its first spare when its segment has 8 MiB.
-func TestYoungSegmentsGetNoSpares(t *testing.T) {
-	fsys := crashfs.New()
-	pool, err := storage.NewIdlePool(fsys, "pool", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l, err := storage.Open(storage.Config{FS: fsys, Dir: "p/1", Pool: pool})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	for _, step := range []struct{ mib, spares int }{{6, 0}, {4, 1}} { // the segments of 1, 2 and 4 MiB hold the first 7 MiB
-		put(t, l, step.mib*32, 32<<10)
-		pool.Work()
-		if pool.Spares() != step.spares {
-			t.Fatalf("%d spares after %d entries, want %d", pool.Spares(), l.Bounds().Last, step.spares)
-		}
-	}
-}
-
-// A log with large writes uses recycled files as they are and does not ask for spares.
+// A log with large writes uses recycled files as they are.
 func TestLargeWritesReuse(t *testing.T) {
 	fsys := crashfs.New()
 	pool, err := storage.NewIdlePool(fsys, "pool", 1<<20)
@@ -476,10 +442,6 @@ func TestLargeWritesReuse(t *testing.T) {
 		t.Fatal(err)
 	}
 	put(t, l, 16, 20<<10)
-	pool.Work()
-	if pool.Spares() != 0 {
-		t.Errorf("%d spares", pool.Spares())
-	}
 	if err := l.SaveSnapshot(storage.Snapshot{Index: 15, Term: 1, Offset: 15}); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ type machine struct {
 }
 
 func newMachine(t *rapid.T) *machine {
-	m := &machine{scenario: *newScenario(crashfs.New(), rapid.SampledFrom([]pooling{noPool, prepared, recycled}).Draw(t, "pool"))}
+	m := &machine{scenario: *newScenario(crashfs.New(), rapid.SampledFrom([]pooling{noPool, pooled, recycled, withWAL, recycled + withWAL}).Draw(t, "pool"))}
 	m.rng = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 	m.cfg.HotBytes = rapid.SampledFrom([]int64{-1, 500, 1 << 20}).Draw(t, "hot")
 	m.cfg.SegmentBytes = int64(m.size) * rapid.SampledFrom([]int64{4 << 10, 16 << 10}).Draw(t, "segment")

@@ -130,13 +130,13 @@ func (w *WAL) start() (err error) {
 	if err := fsys.SyncDir(walDir); err != nil {
 		return err
 	}
-	if err := w.cfg.Mark(w.id); err != nil {
-		return err
-	}
 	if w.note, err = fsys.Create(WALNote); err != nil {
 		return err
 	}
 	if err := errors.Join(w.noteLap(w.older.lap), w.note.Sync(), fsys.SyncDir(".")); err != nil {
+		return err
+	}
+	if err := w.cfg.Mark(w.id); err != nil {
 		return err
 	}
 	w.bytes.Store(w.active.size + w.older.size)
@@ -180,27 +180,32 @@ func (w *WAL) closeFiles() {
 	}
 }
 
-// removeWAL removes what exists of a WAL whose records are in the segments. The note never exists without the mark, nor
-// the mark without the files.
+// removeWAL removes what exists of a WAL whose records are in the segments. The note first says so, because a program
+// that does not know the WAL may change the logs as soon as the mark is gone.
 func removeWAL(fsys FS, mark func(uint32) error) error {
-	remove := func(dir string, names ...string) error {
-		for _, name := range names {
-			if err := fsys.Remove(name); err != nil && !isMissing(err) {
-				return err
-			}
-		}
-		return fsys.SyncDir(dir)
+	note, err := fsys.Open(WALNote)
+	if err == nil {
+		_, err = note.WriteAt(encodeWALNote(0, 0), 0)
+		err = errors.Join(err, note.Sync(), note.Close())
 	}
-	if _, err := fsys.List(walDir); isMissing(err) {
-		return mark(0)
-	}
-	if err := remove(".", WALNote); err != nil {
+	if err != nil && !isMissing(err) {
 		return err
 	}
 	if err := mark(0); err != nil {
 		return err
 	}
-	if err := remove(walDir, walName(0), walName(1)); err != nil { // durably, because an erasure would not find them
+	if _, err := fsys.List(walDir); isMissing(err) && note == nil {
+		return nil
+	}
+	if err := fsys.SyncDir("."); err != nil { // an earlier process may have died while it removed the mark
+		return err
+	}
+	for _, name := range []string{WALNote, walName(0), walName(1)} {
+		if err := fsys.Remove(name); err != nil && !isMissing(err) {
+			return err
+		}
+	}
+	if err := fsys.SyncDir(walDir); err != nil && !isMissing(err) { // an erasure would not find files that come back
 		return err
 	}
 	_ = fsys.Remove(walDir) // an empty directory does no harm

@@ -10,7 +10,8 @@ import (
 // The files of a WAL, below the root of the FS:
 //
 //	wal/0, wal/1     take turns. Each turn is a lap, and lap n is in file n%2
-//	checkpoint.seen  Envelope | ID u32 | Lap u64: the newest lap that has a file. It reveals an old copy of the WAL
+//	checkpoint.seen  Envelope | ID u32 | Lap u64: the newest lap that has a file. It reveals an old copy of the WAL.
+//	                 ID is 0 while the WAL is being removed
 //
 // Every sector of a file has a checksum, even an unused one. So a sector that a crash has left out of a write is valid
 // and of an earlier lap, and any other bad sector is corrupt:

@@ -66,7 +66,7 @@ func ReplayWAL(fsys FS, id uint32, mark func(uint32) error) (Replayed, error) {
 // replay is what a WAL changes in the segments.
 type replay struct {
 	fs       FS
-	strict   bool // WALNote exists
+	strict   bool // WALNote exists; otherwise an operator has accepted that records are lost
 	complete bool // every log that has lost a record is known
 
 	mu      sync.Mutex
@@ -99,12 +99,12 @@ func (p patch) apply(fsys FS, name string) error {
 // planReplay changes nothing.
 func planReplay(fsys FS, id uint32) (*replay, error) {
 	note, err := readFile(fsys, WALNote, walBlock)
-	r := &replay{fs: fsys, strict: !isMissing(err), complete: true, patches: make(map[string]patch)}
+	r := &replay{fs: fsys, strict: !isMissing(err), complete: !isMissing(err), patches: make(map[string]patch)}
 	noted, newest, ok := decodeWALNote(note)
 	if ok {
 		id = noted
 	}
-	if id == 0 && !r.strict {
+	if id == 0 {
 		return r, nil
 	}
 	logs, err := r.readRecords(id, max(newest, firstLap+1))
@@ -141,8 +141,6 @@ func (r *replay) readRecords(id uint32, newest uint64) (map[uint64][]walRecord, 
 			images = append(images, im)
 		case r.strict:
 			return nil, lostFile(walName(lap), err)
-		default:
-			r.complete = false
 		}
 	}
 	if len(images) == 2 && images[0].lap > images[1].lap {

@@ -31,11 +31,12 @@ var nodeDashboard = dashboard{
 				{"oldest write under way", `tidewire_storage_write_age_seconds{NODES}`}}},
 			{title: "Written", unit: "Bps", help: "Bytes that the node writes to its logs.",
 				queries: []query{{"written", `rate(tidewire_storage_written_bytes_total{NODES}[$__rate_interval])`}}},
-			{title: "Space", unit: "bytes", help: "What uses the disk. Streams: the logs of all partitions. Spare files: the node uses them again. If free gets near the limit, free space.", queries: []query{
+			{title: "Space", unit: "bytes", help: "What uses the disk. Streams: the logs of all partitions. Recycled files: the node uses them again. If free gets near the limit, free space.", queries: []query{
 				{"free", `tidewire_disk_free_bytes{NODES}`},
 				{"limit", `tidewire_disk_floor_bytes{NODES}`},
 				{"streams", `tidewire_log_bytes{NODES}`},
-				{"spare files", `tidewire_pool_bytes{NODES}`}}},
+				{"recycled files", `tidewire_pool_bytes{NODES}`},
+				{"write-ahead log", `tidewire_wal_bytes{NODES}`}}},
 			{title: "Damaged records", unit: "short", help: "Damaged ranges that the node has met, and those that it has fetched again from another node. Check the disk if there are any.", queries: []query{
 				{"damaged", `sum(increase(tidewire_damaged_ranges_total{NODES}[1h]))`},
 				{"repaired", `increase(tidewire_repaired_ranges_total{NODES}[1h])`}}},

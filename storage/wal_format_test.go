@@ -1,0 +1,59 @@
+package storage
+
+import (
+	"fmt"
+	"hash/crc32"
+	"reflect"
+	"testing"
+)
+
+var sampleRecords = []walRecord{
+	{partition: 7, segment: 2, seed: 0xaabbccdd, flushed: 64, position: 128, frames: []byte("frames")},
+	{partition: 9, segment: 1, seed: 1, flushed: 64, position: 64, frames: make([]byte, 4000)},
+}
+
+// walFileWith returns a file whose only write has the sectors that fill makes.
+func walFileWith(size int64, fill func([]byte)) []byte {
+	b := make([]byte, size+2*walBlock)
+	fill(b[walBlock:][:size])
+	sealSectors(b[:walBlock], 5, firstLap, 0)
+	sealSectors(b[walBlock:][:size], 5, firstLap, walBlock)
+	sealSectors(b[walBlock+size:], 5, 0, walBlock+size)
+	return b
+}
+
+// A later build must replay the WAL that a crash of this one leaves.
+func TestWALFormat(t *testing.T) {
+	b := walFileWith(writeBytes(sampleRecords), func(b []byte) { encodeWrite(b, sampleRecords) })
+	const start = "0200000000000000" + "0100" + "0200" + "02000000" +
+		"0700000000000000" + "0200000000000000" + "ddccbbaa" + "40000000" + "80000000" + "06000000"
+	if got := fmt.Sprintf("%x", b[walBlock+4:][:len(start)/2]); got != start {
+		t.Errorf("the write begins with %s", got)
+	}
+	if got := crc32.ChecksumIEEE(append(encodeWALNote(5, 3), b...)); got != 0x3542a7b1 {
+		t.Errorf("the files have the checksum %#x", got)
+	}
+	if got, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(got, sampleRecords) {
+		t.Errorf("decoded %+v, complete: %v", got, complete)
+	}
+}
+
+func FuzzWAL(f *testing.F) {
+	sample := make([]byte, writeBytes(sampleRecords))
+	encodeWrite(sample, sampleRecords)
+	f.Add(sample, uint16(0), uint16(0))
+	f.Add(sample, uint16(walBlock), uint16(600))
+	f.Fuzz(func(t *testing.T, sectors []byte, flip, cut uint16) {
+		decodeWALNote(sectors)
+		b := walFileWith(roundUp(int64(len(sectors)+1), walBlock), func(b []byte) { copy(b, sectors) })
+		b[int(flip)%len(b)] ^= 1
+		records, _ := decodeSectors(b[:len(b)-int(cut)%len(b)], 5).records()
+		for i := range records {
+			records[i].corrupt = false
+		}
+		b = walFileWith(writeBytes(records), func(b []byte) { encodeWrite(b, records) })
+		if again, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(again, records) {
+			t.Errorf("%+v becomes %+v", records, again)
+		}
+	})
+}
