@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -245,13 +244,14 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 	if _, bad := decodeFrame(b[end-from:], s.seed); s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" {
 		clear(b) // the flush has not begun, so these are bytes of the file's last owner
 	}
-	lost := false
+	lost := false // Open might not see that frames are missing at the end
 	for _, w := range records {
 		place := b[w.position-from : w.end()-from]
-		if !w.corrupt || !w.torn && !s.goodFrames(place) {
+		if good, _ := s.checkFrames(place); !w.corrupt || !w.torn && !good {
 			copy(place, w.frames)
 		}
-		lost = w.corrupt && !s.goodFrames(place) // a later frame proves an earlier one
+		good, headers := s.checkFrames(place)
+		lost = !good && (lost || !headers)
 	}
 	p := patch{overlay{from, s.zeroedTo(end), [][]byte{b}}, max(size, s.zeroedTo(end))}
 	if (doubt || lost || size%indexBlock != 0) && p.size%indexBlock == 0 {
@@ -260,15 +260,14 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 	return p, nil
 }
 
-// goodFrames reports whether b consists of good frames of the segment.
-func (s *segment) goodFrames(b []byte) bool {
-	scan := scanner{file: bytes.NewReader(b), seed: s.seed, chunk: len(b), end: int64(len(b))}
-	for pos := int64(0); pos < scan.end; {
-		f, _, bad, _ := scan.frameAt(pos) // reading memory does not fail
-		if bad != "" {
-			return false
+// checkFrames reports whether b consists of good frames of the segment, and whether at least their headers decode.
+func (s *segment) checkFrames(b []byte) (good, headers bool) {
+	for good = true; len(b) > 0; {
+		f, bad := decodeFrame(b, s.seed)
+		if bad != "" || f.size() > int64(len(b)) {
+			return false, false
 		}
-		pos += f.size()
+		good, b = good && f.verify(b[:f.size()], s.seed), b[f.size():]
 	}
-	return true
+	return good, true
 }

@@ -14,6 +14,9 @@ import (
 // Harm flips a bit of a record in the files of a node's replica.
 func Harm(t *testing.T, n *node.Node, p *replica.Partition, value string) {
 	t.Helper()
+	if err := n.Disk.WAL.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
 	names, err := filepath.Glob(filepath.Join(n.Disk.Data.Dir, disk.PartitionDir(p.Group), "*.seg"))
 	if err != nil {
 		t.Fatal(err)

@@ -36,6 +36,7 @@ func (f frame) synced() int          { return int(binary.LittleEndian.Uint32(f.b
 // file at the first corrupt header.
 func (m *machine) frames(prefix string) (all []frame) {
 	const header = 64
+	m.emptyWAL()
 	files := m.disk.Files()
 	for _, name := range files.Files() {
 		if !strings.HasPrefix(name, prefix) || !strings.HasSuffix(name, ".seg") {
@@ -149,7 +150,12 @@ func (w *world) leadersCatalog() *cluster.State {
 
 // hasSynced reports whether the machine has a good copy of an entry that survives a power cut.
 func (m *machine) hasSynced(f frame) bool {
-	log, err := storage.Inspect(m.disk.Files().Image(0), path.Dir(f.file))
+	image := m.disk.Files().Image(0)
+	logs, err := storage.ViewWAL(image, 0, image, ".")
+	if err != nil {
+		return false
+	}
+	log, err := storage.Inspect(logs, path.Dir(f.file))
 	if err != nil {
 		return false
 	}

@@ -20,13 +20,14 @@ import (
 // faults are what can happen to a machine. Each lasts until world.heal.
 var faults = map[string]func(*trial, *machine){
 	// Processes.
-	"kill":     func(_ *trial, m *machine) { m.kill() },
-	"power":    func(_ *trial, m *machine) { m.cutPower() },
-	"stop":     func(_ *trial, m *machine) { m.repair(); m.stop() },
-	"away":     func(_ *trial, m *machine) { m.cutPower(); time.Sleep(20 * time.Second) }, // retention passes the node
-	"midstep":  (*trial).crashInRareStep,
-	"blackout": (*trial).blackout,
-	"clock":    func(_ *trial, m *machine) { m.jump = plusMinus(pick(2*time.Second, time.Minute)) },
+	"kill":       func(_ *trial, m *machine) { m.kill() },
+	"power":      func(_ *trial, m *machine) { m.cutPower() },
+	"stop":       func(_ *trial, m *machine) { m.repair(); m.stop() },
+	"away":       func(_ *trial, m *machine) { m.cutPower(); time.Sleep(20 * time.Second) }, // retention passes the node
+	"midstep":    (*trial).crashInRareStep,
+	"checkpoint": (*trial).crashInCheckpoint,
+	"blackout":   (*trial).blackout,
+	"clock":      func(_ *trial, m *machine) { m.jump = plusMinus(pick(2*time.Second, time.Minute)) },
 
 	// The network.
 	"isolate":   func(_ *trial, m *machine) { m.isolate() },
@@ -49,6 +50,7 @@ var faults = map[string]func(*trial, *machine){
 	// The loss of synced data. It hits only the victim, because the promises allow one bad disk.
 	"wipe":    (*trial).wipeVictim,
 	"flip":    (*trial).corruptVictim,
+	"badwal":  (*trial).corruptWAL,
 	"oldcopy": (*trial).restoreOldCopy,
 
 	// Corruption on any machine.
@@ -79,7 +81,7 @@ func (r *trial) crashInRareStep(m *machine) {
 	m.crashAtStep(1+rand.N(20), pick(true, false))
 	count := m.disk.OnStep
 	m.disk.OnStep = func(op crashfs.Op, name string) error {
-		if strings.HasSuffix(name, ".seg") && (op == crashfs.OpWrite || op == crashfs.OpSync) {
+		if (strings.HasSuffix(name, ".seg") || isWAL(name)) && (op == crashfs.OpWrite || op == crashfs.OpSync) {
 			return nil
 		}
 		return count(op, name)
@@ -122,6 +124,7 @@ func (r *trial) corruptVictim(*machine) {
 // flipBit corrupts a random record of a workload, and reports whether there was one. It spares the end of a segment,
 // where corruption looks like a torn write.
 func (m *machine) flipBit() bool {
+	m.emptyWAL()
 	files := m.disk.Files()
 	names := files.Files()
 	for _, name := range sample(names, len(names)) {

@@ -159,7 +159,14 @@ func (m *machine) crash(powerOff bool) {
 
 // crashAtStep crashes the machine before the nth change of its disk from now. The result reports whether that happened.
 func (m *machine) crashAtStep(n int, powerOff bool) (crashed func() bool) {
+	filling := "" // the blocks that fill a file of the WAL count as one step
 	m.disk.OnStep = func(op crashfs.Op, name string) error {
+		if op == crashfs.OpWrite && name == filling && isWAL(name) {
+			return nil
+		}
+		if filling = ""; op == crashfs.OpWrite {
+			filling = name
+		}
 		if n--; n == 0 {
 			m.w.say("  node %d crashes before %s %s", m.id, op, name)
 			m.crash(powerOff)

@@ -23,9 +23,9 @@ var planted = []struct {
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
 var plantedEdits = []edit{
 	{file: "storage/planted.go", new: "package storage\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
-	// Only appends to a log with records lack the sync. A node refuses to start with an empty log, which is too easy to find.
-	{file: "storage/append.go", old: "if err := l.cfg.Syncs.sync(s.file); err != nil {\n\t\treturn 0,",
-		new: `if Planted == "no-fsync" && at.offset > 0 {} else if err := l.cfg.Syncs.sync(s.file); err != nil {` + "\nreturn 0,"},
+	// Only records lack the sync. A node refuses to start with a WAL that has not begun, which is too easy to find.
+	{file: "storage/wal_files.go", old: "\n\treturn f.file.Sync()",
+		new: "\n" + `if Planted == "no-fsync" && f.end > walBlock { return nil }; return f.file.Sync()`},
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
