@@ -36,7 +36,7 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-// cutImage cuts the power of one file system n times. One stream keeps everything. The other keeps little, so the node reuses its segment
+// cutImage cuts the power of one file system n times. One stream keeps everything. Another keeps little, so the node reuses its segment
 // files: frames that an earlier segment left in such a file must never count as new ones.
 func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, deleted int) {
 	volume := harness.NewVolume(t, 1<<30)
@@ -52,6 +52,10 @@ func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, deleted int) {
 			producers = append(producers, harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: records, InFlight: 256 << 10}))
 		}
 	}
+	wide := harness.NewJournal(rng.Uint64(), "wide", 100) // its writes are small, and share the write-ahead log
+	wide.NewStream(t, s.Address())
+	journals = append(journals, wide)
+	producers = append(producers, harness.StartProducer(t, wide, s.Address(), harness.ProducerConfig{BatchRecords: 1, InFlight: 64 << 10}))
 	var streams []string // created right before a cut
 	for i := range n {
 		await(t, long, s, rng.Int64N(1<<rng.Uint64N(14))) // up to 8,191, but often only a few

@@ -35,11 +35,12 @@ func (d *Dir) ReplayWAL(id uint32) (storage.Replayed, error) {
 	return storage.ReplayWAL(d.Fs, id, d.markWAL)
 }
 
-// newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory. Tiny segments are sealed
-// too often to gain from a large one.
+// newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small part
+// of the disk. Tiny segments are sealed too often to gain from a large one.
 func (dk *Disk) newWAL() *storage.WAL {
 	cfg, size := dk.Config(), int64(32<<20)
-	for _, limit := range []int64{cfg.MemoryLimit / 32, 16 * cfg.SegmentBytes} {
+	_, total, _ := dk.Data.Fs.Space() // openSpace reports an error
+	for _, limit := range []int64{cfg.MemoryLimit / 32, total / 128, 16 * cfg.SegmentBytes} {
 		if limit > 0 {
 			size = min(size, limit)
 		}
