@@ -167,6 +167,12 @@ func newValues(size int, seed uint64, redundant bool) *values {
 	return v
 }
 
+// share returns the values for one of n connections. All use the same buffer, and each starts at another position.
+func (v values) share(connection, n int) values {
+	v.at = valueBytes / n * connection
+	return v
+}
+
 func (v *values) next() []byte {
 	b := v.buf[v.at : v.at+v.size]
 	if v.at += v.size; v.at >= valueBytes {
@@ -187,12 +193,12 @@ func subjects(subject string, n int) []string {
 	return names
 }
 
-// keys returns keys that spread records over the partitions. For a single partition it returns one nil key, which means no key.
-func keys(partitions int) [][]byte {
-	if partitions < 2 {
+// keys returns n different keys. For 0 it returns one nil key, which means no key.
+func keys(n int) [][]byte {
+	if n == 0 {
 		return [][]byte{nil}
 	}
-	out := make([][]byte, 64*partitions)
+	out := make([][]byte, n)
 	for i := range out {
 		out[i] = fmt.Appendf(nil, "%05x", i)
 	}

@@ -87,6 +87,11 @@ func TestPacer(t *testing.T) {
 func TestLatencyCountsFromTheIntendedTime(t *testing.T) {
 	cfg := PublishConfig{Rate: 1000, Connections: 1, Warmup: 5 * time.Millisecond}
 	s := newSender(nil, &cfg, 0)
+	var err error
+	if s.timer, err = newTimer(); err != nil {
+		t.Fatal(err)
+	}
+	defer s.timer.close()
 	s.clock = clock{time.Now().Add(-50 * time.Millisecond)} // the run began 50 ms ago, and nothing was sent yet
 	for i := range uint64(50) {
 		began, measure, over := s.next(t.Context(), i, 0)

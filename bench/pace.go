@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"runtime"
 	"time"
 )
 
@@ -27,22 +26,13 @@ type clock struct{ began time.Time }
 
 func (c clock) now() int64 { return int64(time.Since(c.began)) }
 
-// sleepUntil waits until the clock reaches t or ctx ends. Call it inside onOwnThread: Go's own timers can be up to a millisecond
-// late when the program is otherwise idle, and that delay would count as latency.
-func (c clock) sleepUntil(ctx context.Context, t int64) {
+// sleepUntil waits until the clock reaches t or ctx ends.
+func (c clock) sleepUntil(ctx context.Context, timer *timer, t int64) {
 	for ctx.Err() == nil {
 		left := time.Duration(t - c.now())
 		if left <= 0 {
 			return
 		}
-		threadSleep(min(left, 100*time.Millisecond)) // short, to notice soon that ctx has ended
+		timer.sleep(min(left, 100*time.Millisecond)) // short, to notice soon that ctx has ended
 	}
-}
-
-// onOwnThread runs f on an operating-system thread of its own with exact sleeps.
-func onOwnThread(f func()) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	defer exactSleeps()()
-	f()
 }

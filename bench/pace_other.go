@@ -4,6 +4,11 @@ package bench
 
 import "time"
 
-func exactSleeps() func() { return func() {} }
+// timer lets one goroutine sleep.
+type timer struct{}
 
-func threadSleep(d time.Duration) { time.Sleep(d) }
+func newTimer() (*timer, error) { return &timer{}, nil }
+
+func (*timer) sleep(d time.Duration) { time.Sleep(d) }
+
+func (*timer) close() {}

@@ -25,6 +25,7 @@ type PublishConfig struct {
 	Server      string        // address of the node; required, unless Dial is set
 	Subject     string        // default "bench"; Publish creates a stream if none captures it
 	Partitions  int           // partitions that the stream must have. Above 1, records have keys that spread them. Default: any number
+	Keys        int           // records take turns on this many keys. Default: 64 for each partition, or none with one partition
 	Connections int           // default 1; each has its own sending goroutine
 	InFlight    int           // most calls without an answer, on each connection. Default 20,000; 1 waits for each ack
 	Batch       int           // most records in a batch. Default 500; 1 sends each record in its own frame
@@ -80,6 +81,7 @@ func (c PublishConfig) Validate() error {
 	check(c.Batch >= 0 && c.Batch <= 65535, "batch %d is not 1 to 65,535 records", c.Batch)
 	check(c.Size >= 0 && c.Size <= 1<<20, "size %d is not 1 to 1,048,576 bytes", c.Size)
 	check(c.Subjects >= 0 && c.Subjects <= 1<<20, "subjects %d is not 1 to 1,048,576", c.Subjects)
+	check(c.Keys >= 0 && c.Keys <= 1<<20, "keys %d is not 1 to 1,048,576", c.Keys)
 	check(c.Partitions >= 0, "partitions %d is below 0", c.Partitions)
 	check(c.Rate >= 0, "rate %v is below 0", c.Rate)
 	check(c.Duration >= 0, "duration %v is below 0", c.Duration)
@@ -126,6 +128,20 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 			return nil, err
 		}
 	}
+	if cfg.Keys == 0 && partitions > 1 {
+		cfg.Keys = 64 * partitions
+	}
+	keys, values := keys(cfg.Keys), newValues(cfg.Size, 0, cfg.Redundant)
+	for i, s := range senders { // before the clock starts, or this work would count as latency
+		s.keys, s.firstKey, s.values = keys, uint64(i)*uint64(len(keys))/uint64(len(senders)), values.share(i, len(senders))
+		if cfg.Rate > 0 {
+			var err error
+			if s.timer, err = newTimer(); err != nil {
+				return nil, err
+			}
+			defer s.timer.close()
+		}
+	}
 	began, before := clock{time.Now()}, cfg.Progress.Load()
 	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) {
 		for _, s := range senders {
@@ -136,7 +152,7 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	defer stopWatching()
 	var running sync.WaitGroup
 	for _, s := range senders {
-		s.clock, s.keys = began, keys(partitions)
+		s.clock = began
 		running.Go(func() {
 			if err := s.run(ctx); err != nil {
 				cancel(err)
@@ -206,14 +222,17 @@ func collect(r *Result, senders []*sender) {
 
 // sender publishes the records of one connection.
 type sender struct {
-	c     Publisher
-	cfg   *PublishConfig
-	clock clock
-	pacer pacer
-	keys  [][]byte
-	names []string // the subjects
-	quota uint64   // number of records to measure; 0: until Duration is over
-	index int      // number of the connection
+	c        Publisher
+	cfg      *PublishConfig
+	clock    clock
+	pacer    pacer
+	timer    *timer // nil without a rate
+	window   *window
+	values   values
+	keys     [][]byte
+	firstKey uint64
+	names    []string // the subjects
+	quota    uint64   // number of records to measure; 0: until Duration is over
 
 	first int64         // when the first measured record was sent
 	sent  atomic.Uint64 // records sent, including the warm-up
@@ -229,7 +248,7 @@ type sender struct {
 }
 
 func newSender(c Publisher, cfg *PublishConfig, index int) *sender {
-	s := &sender{c: c, cfg: cfg, index: index, pacer: newPacer(cfg.Rate, index, cfg.Connections),
+	s := &sender{c: c, cfg: cfg, window: newWindow(cfg.InFlight), pacer: newPacer(cfg.Rate, index, cfg.Connections),
 		names: subjects(cfg.Subject, cfg.Subjects), histogram: NewHistogram(), failed: make(chan error, 1)}
 	if n := uint64(cfg.Connections); cfg.Records > 0 {
 		s.quota = cfg.Records / n
@@ -240,19 +259,20 @@ func newSender(c Publisher, cfg *PublishConfig, index int) *sender {
 	return s
 }
 
-func (s *sender) run(ctx context.Context) (err error) {
+func (s *sender) run(ctx context.Context) error {
 	if s.cfg.Records > 0 && s.quota == 0 {
 		return nil // fewer records than connections
 	}
-	send := s.async
 	if s.cfg.InFlight == 1 {
-		send = s.sync
+		return s.sync(ctx)
 	}
-	if s.pacer.interval > 0 {
-		onOwnThread(func() { err = send(ctx) })
-		return err
-	}
-	return send(ctx)
+	return s.async(ctx)
+}
+
+// fill makes m record i. Each connection starts at another key, so that they do not all publish to the same partition at once.
+func (s *sender) fill(m *client.Message, i uint64) {
+	m.Subject = s.names[i%uint64(len(s.names))]
+	m.Key, m.Value = s.keys[(s.firstKey+i)%uint64(len(s.keys))], s.values.next()
 }
 
 // next waits until record i is due. It returns the time from which the latency of the record counts, whether to measure the record,
@@ -260,7 +280,7 @@ func (s *sender) run(ctx context.Context) (err error) {
 func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, measure, over bool) {
 	if s.pacer.interval > 0 {
 		began = s.pacer.due(i)
-		s.clock.sleepUntil(ctx, began)
+		s.clock.sleepUntil(ctx, s.timer, began)
 	} else {
 		began = s.clock.now()
 	}
@@ -272,14 +292,15 @@ func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, mea
 
 // sync publishes one record after the other and waits for each ack.
 func (s *sender) sync(ctx context.Context) error {
-	v := newValues(s.cfg.Size, uint64(s.index), s.cfg.Redundant)
+	var m client.Message
 	for i := uint64(0); ; i++ {
 		began, measure, over := s.next(ctx, i, s.measured)
 		if over {
 			return nil
 		}
 		s.sent.Store(i + 1)
-		ack, err := s.c.Publish(ctx, client.Message{Subject: s.names[i%uint64(len(s.names))], Key: s.keys[i%uint64(len(s.keys))], Value: v.next()})
+		s.fill(&m, i)
+		ack, err := s.c.Publish(ctx, m)
 		if err != nil {
 			return err
 		}
@@ -292,21 +313,7 @@ func (s *sender) sync(ctx context.Context) error {
 
 // async publishes records with up to InFlight calls without an answer.
 func (s *sender) async(ctx context.Context) error {
-	w := newWindow(s.cfg.InFlight)
-	w.each(func(p *slot) {
-		p.done = func(ack client.Ack, err error) {
-			if err != nil {
-				select {
-				case s.failed <- err:
-				default:
-				}
-			} else {
-				s.acked(ack, p.began, p.measured)
-			}
-			w.release(p)
-		}
-	})
-	v := newValues(s.cfg.Size, uint64(s.index), s.cfg.Redundant)
+	w := s.window
 	var m client.Message
 	sent := uint64(0) // number of measured records
 	for i := uint64(0); len(s.failed) == 0; i++ {
@@ -332,8 +339,10 @@ func (s *sender) async(ctx context.Context) error {
 			}
 			sent++
 		}
-		m.Subject = s.names[i%uint64(len(s.names))]
-		m.Key, m.Value = s.keys[i%uint64(len(s.keys))], v.next()
+		if p.done == nil {
+			p.done = s.callback(p)
+		}
+		s.fill(&m, i)
 		s.sent.Store(i + 1)
 		if err := s.c.PublishAsync(ctx, m, p.done); err != nil {
 			return err
@@ -349,6 +358,21 @@ func (s *sender) async(ctx context.Context) error {
 		return err
 	default:
 		return nil
+	}
+}
+
+// callback returns the function that takes the answers to the calls that use p.
+func (s *sender) callback(p *slot) func(client.Ack, error) {
+	return func(ack client.Ack, err error) {
+		if err != nil {
+			select {
+			case s.failed <- err:
+			default:
+			}
+		} else {
+			s.acked(ack, p.began, p.measured)
+		}
+		s.window.release(p)
 	}
 }
 

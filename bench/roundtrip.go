@@ -19,6 +19,7 @@ type RoundTripConfig struct {
 	Server   string
 	Subject  string        // default "bench-rtt"; RoundTrip creates a stream if none captures it
 	Size     int           // bytes in each value. Default 128, at least 16
+	Keys     int           // records take turns on this many keys, and must arrive in order for each key. Default: no keys
 	Rate     float64       // records a second. Default 1000
 	Duration time.Duration // length of the measurement. Default 10 s
 	Warmup   time.Duration // time before the measurement. Default 1 s; negative: none
@@ -73,6 +74,8 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 		return nil, fmt.Errorf("size %d is not %d to 1,048,576 bytes", cfg.Size, roundTripBytes)
 	case cfg.Rate < 0 || cfg.Rate > 1e6:
 		return nil, fmt.Errorf("rate %v is not 1 to 1,000,000 a second", cfg.Rate)
+	case cfg.Keys < 0 || cfg.Keys > 1<<20:
+		return nil, fmt.Errorf("keys %d is not 1 to 1,048,576", cfg.Keys)
 	case cfg.Duration < 0:
 		return nil, fmt.Errorf("duration %v is below 0", cfg.Duration)
 	}
@@ -87,8 +90,13 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 		return nil, err
 	}
 	defer route.Close()
-	began := clock{time.Now()}
-	t := &roundTripRun{cfg: &cfg, clock: began, run: uint64(began.began.UnixNano()), pacer: newPacer(cfg.Rate, 0, 1)}
+	t := &roundTripRun{cfg: &cfg, run: uint64(time.Now().UnixNano()), pacer: newPacer(cfg.Rate, 0, 1), keys: keys(cfg.Keys)}
+	if t.timer, err = newTimer(); err != nil {
+		return nil, err
+	}
+	defer t.timer.close()
+	t.values = newValues(cfg.Size, t.run, false)
+	t.clock = clock{time.Now()}
 	t.total = uint64((cfg.Warmup + cfg.Duration).Seconds() * cfg.Rate)
 	t.warm = uint64(cfg.Warmup.Seconds() * cfg.Rate)
 	if t.total <= t.warm {
@@ -98,11 +106,7 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) { return t.sent.Load(), cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	sent := make(chan error, 1)
-	go func() {
-		var err error
-		onOwnThread(func() { err = t.send(ctx, route.Out, cancel) })
-		sent <- err
-	}()
+	go func() { sent <- t.send(ctx, route.Out, cancel) }()
 	r, err := t.receive(ctx, route.Values)
 	if err != nil {
 		cancel(err)
@@ -169,6 +173,9 @@ type roundTripRun struct {
 	cfg         *RoundTripConfig
 	clock       clock
 	pacer       pacer
+	timer       *timer
+	keys        [][]byte
+	values      *values
 	run         uint64 // identifies the records of this run
 	total, warm uint64 // number of records to send, and how many of them are warm-up
 	sent        atomic.Uint64
@@ -178,7 +185,6 @@ type roundTripRun struct {
 }
 
 func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.CancelCauseFunc) error {
-	v := newValues(t.cfg.Size, t.run, false)
 	acked := func(ack client.Ack, err error) {
 		if err != nil {
 			cancel(err)
@@ -190,15 +196,15 @@ func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.Can
 		}
 	}
 	for i := range t.total {
-		t.clock.sleepUntil(ctx, t.pacer.due(i))
+		t.clock.sleepUntil(ctx, t.timer, t.pacer.due(i))
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		b := v.next()
+		b := t.values.next()
 		binary.LittleEndian.PutUint64(b, t.run)
 		binary.LittleEndian.PutUint64(b[8:], i)
 		t.sent.Store(i + 1)
-		if err := c.PublishAsync(ctx, client.Message{Subject: t.cfg.Subject, Value: b}, acked); err != nil {
+		if err := c.PublishAsync(ctx, client.Message{Subject: t.cfg.Subject, Key: t.keys[i%uint64(len(t.keys))], Value: b}, acked); err != nil {
 			cancel(err)
 			return err
 		}
@@ -208,31 +214,36 @@ func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.Can
 
 func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*Result, error) {
 	h := NewHistogram()
-	expect := uint64(0)
+	var arrived, measured uint64
+	keys := uint64(len(t.keys))
+	arrivedOf := make([]uint64, keys) // for each key
 	for b, err := range values {
 		if err != nil {
 			if cause := context.Cause(ctx); cause != nil {
 				err = cause
 			}
-			if !errors.Is(err, context.Canceled) || expect <= t.warm {
+			if !errors.Is(err, context.Canceled) || measured == 0 {
 				return nil, err
 			}
-			return t.result(h, expect-t.warm), err // the run was interrupted
+			return t.result(h, measured), err // the run was interrupted
 		}
 		now := t.clock.now()
 		if len(b) < roundTripBytes || binary.LittleEndian.Uint64(b) != t.run {
 			continue // another program publishes here too
 		}
 		i := binary.LittleEndian.Uint64(b[8:])
-		if i != expect {
+		key := i % keys
+		if expect := arrivedOf[key]*keys + key; i != expect {
 			return nil, fmt.Errorf("record %d of the run arrived instead of record %d", i, expect)
 		}
-		expect++
+		arrivedOf[key]++
+		arrived++
 		t.cfg.Progress.Add(1)
 		if i >= t.warm {
+			measured++
 			h.Record(time.Duration(now - t.pacer.due(i)))
 		}
-		if expect == t.total {
+		if arrived == t.total {
 			break
 		}
 	}

@@ -12,11 +12,12 @@ import (
 type window struct {
 	free    []*slot // a ring of the free slots
 	mask    uint64
-	head    atomic.Uint64 // slots acquired so far; only the sender writes it
-	tail    atomic.Uint64 // slots released so far, plus the initial ones
+	head    atomic.Uint64 // slots taken from the ring so far; only the sender writes it
+	tail    atomic.Uint64 // slots released so far
 	waiting atomic.Bool   // the sender waits for wake
 	wake    chan struct{}
-	total   uint64
+	total   uint64 // slots created so far; only the sender uses it
+	limit   uint64
 }
 
 // slot is one call in flight.
@@ -31,24 +32,16 @@ func newWindow(n int) *window {
 	for size < n {
 		size *= 2
 	}
-	w := &window{free: make([]*slot, size), mask: uint64(size - 1), wake: make(chan struct{}, 1), total: uint64(n)}
-	for i := range n {
-		w.free[i] = &slot{}
-	}
-	w.tail.Store(uint64(n))
-	return w
+	return &window{free: make([]*slot, size), mask: uint64(size - 1), wake: make(chan struct{}, 1), limit: uint64(n)}
 }
 
-// each calls f for every slot. Call it before the first acquire.
-func (w *window) each(f func(*slot)) {
-	for i := range w.total {
-		f(w.free[i])
-	}
-}
-
-// acquire returns a free slot. It waits for one, and returns nil if ctx ends first.
+// acquire returns a free slot, or else a new one. At the limit it waits for a free one, and returns nil if ctx ends first.
 func (w *window) acquire(ctx context.Context) *slot {
 	head := w.head.Load()
+	if w.total < w.limit && w.tail.Load() == head {
+		w.total++
+		return &slot{}
+	}
 	if !w.await(ctx, head+1) {
 		return nil
 	}
