@@ -141,8 +141,9 @@ build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html
 build/nats-server: bench/peers/go.mod
 	cd bench/peers && $(GO) build -o ../../$@ github.com/nats-io/nats-server/v2
 
-bench: build build/peers build/nats-server ## compare Tidewire with the floor, JetStream, Redis and RabbitMQ; results in build/bench [NODES=1|3] [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=3] [DIR=disk]
-	build/peers $(if $(NODES),-nodes $(NODES)) $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)")
+bench: build build/peers build/nats-server ## compare Tidewire with the floor, JetStream, Redis and RabbitMQ; results in build/bench [NODES=1|3] [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=3] [DIR=disk] [SYSTEMS=tidewire] [BASE=binary] [DURATION=1.5s]
+	build/peers $(if $(NODES),-nodes $(NODES)) $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)") \
+		$(if $(SYSTEMS),-systems "$(SYSTEMS)") $(if $(BASE),-base "$(BASE)") $(if $(DURATION),-duration $(DURATION))
 
 summary: build/peers ## make one Markdown table from several runs of bench: make summary RUNS="first.json second.json"
 	build/peers -summary $(RUNS)
@@ -150,8 +151,8 @@ summary: build/peers ## make one Markdown table from several runs of bench: make
 profile: build build/peers ## profile node and client during a case of bench, into build/profile: make profile CASE="1024 in flight" [NODES=3]
 	build/peers $(if $(NODES),-nodes $(NODES)) -profile "$(CASE)"
 
-# These cases use every client of every system, and each way to measure.
-SMOKE := ^1 in flight|1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under|nats.go, ordered
+# These cases use every client of every system, and each way to measure, except the slow steady cases with partitions.
+SMOKE := ^1 in flight|1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under|nats.go, ordered|quiet stream
 
 smoke: build build/peers build/nats-server ## run a short round of the cases of bench; needs redis-server
 	build/peers -nodes 1 -quick -cases "$(SMOKE)" -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }

@@ -67,7 +67,7 @@ func (c *Case) cold() bool {
 
 // measuresDisk reports whether a row of the case measures what the disk has written.
 func (c *Case) measuresDisk() bool {
-	return slices.ContainsFunc(c.rows(), func(row *Case) bool { return row.Metric.Name == device.Name })
+	return slices.ContainsFunc(c.rows(), func(row *Case) bool { return row.Metric.Name == device.Name || row.Spec.Steady })
 }
 
 // Entry is a system in a Case, and its known performance.
@@ -111,6 +111,8 @@ var (
 	stored     = Metric{"disk", "MB", true, func(r *Run) float64 { return float64(r.Stored) / 1e6 }}
 	kept       = Metric{"what the log holds", "MB", false, func(r *Run) float64 { return float64(r.Kept) / 1e6 }}
 	read       = Metric{"what each consumer reads", "MB/s", false, func(r *Run) float64 { return r.Read / 1e6 }}
+	syncRate   = Metric{"syncs", "1/s", true, func(r *Run) float64 { return r.Syncs }}
+	neighbors  = Metric{"throughput of the neighbor", "k records/s", false, func(r *Run) float64 { return r.Neighbor / 1e3 }}
 	took       = Metric{"time", "ms", true, func(r *Run) float64 { return r.Result.Took.Seconds() * 1e3 }}
 )
 
@@ -124,7 +126,7 @@ func publishing(connections, calls, batch, size int) Spec {
 }
 
 // oneNodeCases are the cases for one node.
-var oneNodeCases = []Case{
+var oneNodeCases = append([]Case{
 	{Name: "1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median,
 		Entries: []Entry{{System: "tidewire"}, {System: "floor"}, {System: "jetstream", Client: "raw", Known: 99}, {System: "jetstream-always", Client: "raw", Known: 384}, {System: "redis-always", Known: 215}, {System: "rabbitmq"}},
 		Goals:   []Goal{{Than: "floor", Reach: 1.1}, {Than: "redis-always", Reach: 1.3, Stretch: 1.15}}},
@@ -164,7 +166,7 @@ var oneNodeCases = []Case{
 				Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Known: 3300}},
 				Goals:   []Goal{{Reach: 500, Stretch: 300}}},
 		}},
-}
+}, steadyOneNode...)
 
 // length says how long loads run: to warm up a fresh server, before each measurement, and during it.
 type length struct{ warming, warmup, measured time.Duration }

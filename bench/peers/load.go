@@ -47,6 +47,11 @@ type Spec struct {
 	Duration    time.Duration `json:"duration_ns,omitempty"`
 	Cold        bool          `json:"cold,omitempty"`  // empty the page cache first
 	Keyed       bool          `json:"keyed,omitempty"` // Tidewire's records have their subject as their key, for get
+
+	Steady   bool `json:"steady,omitempty"`   // the load appears in the steady table
+	Keys     int  `json:"keys,omitempty"`     // records take turns on so many keys
+	Group    bool `json:"group,omitempty"`    // a round trip ends at a consumer group
+	Neighbor bool `json:"neighbor,omitempty"` // the second stream takes batches at full speed during the load
 }
 
 // selected returns how many records a replay must find.
@@ -85,6 +90,8 @@ type job struct {
 	Dir     string `json:"dir"`               // data directory of the server
 	Profile string `json:"profile,omitempty"` // directory for profiles of this process
 	Spec    Spec   `json:"spec"`
+
+	CountSyncs bool `json:"count_syncs,omitempty"`
 }
 
 // Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up. Costs of the
@@ -104,6 +111,8 @@ type Run struct {
 	Kept             int64         `json:"kept_bytes,omitempty"`                    // part of Stored in the segments of Tidewire's partitions
 	Device           float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
 	Allocs           float64       `json:"client_allocations_per_batch"`
+	Syncs            float64       `json:"syncs_per_second,omitempty"`
+	Neighbor         float64       `json:"neighbor_records_per_second,omitempty"`
 }
 
 // runJob reads a job, runs it, and writes the Run.
@@ -126,24 +135,51 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	var syncs syncCounter
+	if j.CountSyncs {
+		if syncs, err = countSyncs(j.Pids, j.Dir); err != nil {
+			return err
+		}
+		defer syncs.close()
+	}
+	stopNeighbor, err := startNeighbor(ctx, j)
+	if err != nil {
+		return err
+	}
 	var records atomic.Uint64
 	beside, err := startReaders(ctx, system, j.Address, j.Spec)
 	if err != nil {
 		return err
 	}
-	if before.CPU, err = cpuOfEach(j.Pids); err != nil { // again, without the cost of syncing the file system in measureUsage
+	var began time.Time
+	var syncedBefore uint64
+	begin := func() (err error) { // leaves out the costs so far: of syncing the file system in measureUsage, and of connecting
+		if before.CPU, err = cpuOfEach(j.Pids); err == nil {
+			syncedBefore, err = syncs.count()
+		}
+		began = time.Now()
 		return err
 	}
-	began := time.Now()
+	if err := begin(); err != nil {
+		return err
+	}
 	profiles, err := startProfiles(j.Profile)
 	if err != nil {
 		return err
 	}
-	r, err := load(ctx, system, j.Address, j.Spec, &records)
+	r, err := load(ctx, system, j.Address, j.Spec, &records, begin)
 	if err != nil {
 		return err
 	}
 	took := time.Since(began)
+	synced, err := syncs.count()
+	if err != nil {
+		return err
+	}
+	neighbor, err := stopNeighbor()
+	if err != nil {
+		return err
+	}
 	if r.Voters > 0 && (r.Voters != max(1, j.Spec.Replicas) || 2*r.Quorum <= r.Voters) {
 		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d", r.Quorum, r.Voters, max(1, j.Spec.Replicas))
 	}
@@ -171,12 +207,13 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	n := float64(max(1, records.Load()))
+	n := float64(max(1, records.Load()+neighbor))
 	cpu, most := after.since(before)
 	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
 		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
-	if before.Device >= 0 && j.Spec.Kind == publish {
+	run.Syncs, run.Neighbor = float64(synced-syncedBefore)/took.Seconds(), float64(neighbor)/took.Seconds()
+	if before.Device >= 0 && (j.Spec.Kind == publish || j.Spec.Steady) {
 		run.Device = float64(after.Device-before.Device) / (n * float64(j.Spec.Size))
 	}
 	return json.NewEncoder(out).Encode(run)
@@ -184,7 +221,8 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 
 func micro(d time.Duration) float64 { return float64(d) / 1e3 }
 
-func load(ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64) (*bench.Result, error) {
+// load runs the load of spec. If that publishes, it calls connected each time that it has connected.
+func load(ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64, connected func() error) (*bench.Result, error) {
 	if spec.Kind == replay {
 		r, err := replays(ctx, system, address, spec)
 		if err == nil {
@@ -201,17 +239,23 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 		return &bench.Result{Workload: idle, Took: spec.Duration}, nil
 	}
 	if spec.Kind == roundTrip {
-		return bench.RoundTrip(ctx, bench.RoundTripConfig{Server: address, Subject: subject, Size: spec.Size, Rate: spec.Rate,
+		return bench.RoundTrip(ctx, bench.RoundTripConfig{Server: address, Subject: subject, Size: spec.Size, Rate: spec.Rate, Keys: spec.Keys,
 			Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Progress: records, Timeout: answerTimeout,
-			Open: func(ctx context.Context) (*bench.Route, error) { return system.Route(ctx, address, spec) }})
+			Open: func(ctx context.Context) (*bench.Route, error) {
+				route, err := openRoute(ctx, system, address, spec)
+				return route, errors.Join(err, connected())
+			}})
 	}
 	if spec.Kind != publish && spec.Kind != get {
 		return nil, errors.New("there is no load called " + spec.Kind)
 	}
 	return bench.Publish(ctx, bench.PublishConfig{Server: address, Subject: subject, Subjects: spec.Subjects, Redundant: spec.Redundant, Partitions: spec.Partitions,
-		Connections: spec.Connections, InFlight: spec.InFlight, Batch: spec.Batch, Size: spec.Size, Records: spec.Records,
+		Connections: spec.Connections, InFlight: spec.InFlight, Batch: spec.Batch, Size: spec.Size, Records: spec.Records, Keys: spec.Keys,
 		Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Rate: spec.Rate, Progress: records, Timeout: answerTimeout,
-		Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, address, spec) }})
+		Dial: func(ctx context.Context) (bench.Publisher, error) {
+			p, err := system.Publisher(ctx, address, spec)
+			return p, errors.Join(err, connected())
+		}})
 }
 
 // replays runs one replay on each connection at the same time. The result has the records of all, and the time of the slowest.

@@ -13,6 +13,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -36,6 +37,8 @@ func main() {
 	switch {
 	case len(os.Args) == 2 && os.Args[1] == loadCommand:
 		err = runJob(ctx, os.Stdin, os.Stdout)
+	case len(os.Args) == 3 && os.Args[1] == neighborCommand:
+		err = runNeighbor(ctx, os.Args[2], os.Stdin, os.Stdout)
 	case len(os.Args) > 1 && os.Args[1] == floorCommand:
 		err = runFloor(ctx, os.Args[2:])
 	default:
@@ -58,6 +61,11 @@ func measure(ctx context.Context) error {
 	out := flag.String("out", "build/bench", "directory for results.txt, results.json and results.html")
 	flag.StringVar(&in.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: in -out)")
 	flag.StringVar(&tools, "tools", "build", "directory with the programs tidewire and nats-server")
+	flag.IntVar(&firstPort, "port", firstPort, "first loopback port for the servers")
+	flag.DurationVar(&in.length.measured, "duration", in.length.measured, "length of each measurement")
+	chosen := flag.String("systems", "all", "measure only these systems, separated by commas")
+	flag.Func("tidewire", "`path` of the build of Tidewire to measure (default: in -tools)", setBinary("tidewire"))
+	flag.Func("base", "`path` of a second build, which takes turns with the first as "+baseName, setBinary(baseName))
 	summarized := flag.Bool("summary", false, "print a Markdown table of earlier runs, and measure nothing; the arguments are their results.json")
 	flag.Parse()
 	if *summarized {
@@ -73,6 +81,12 @@ func measure(ctx context.Context) error {
 	if in.rounds < 1 {
 		return fmt.Errorf("-rounds %d is below 1", in.rounds)
 	}
+	if in.length.measured <= 0 {
+		return fmt.Errorf("-duration %v is not above 0", in.length.measured)
+	}
+	if firstPort < 1 {
+		return fmt.Errorf("-port %d is below 1", firstPort)
+	}
 	if *profiled != "" && *nodes == 0 {
 		*nodes = 1
 	}
@@ -84,6 +98,9 @@ func measure(ctx context.Context) error {
 	}
 	cases, err := casesLike(*only+*profiled, *all, *nodes)
 	if err != nil {
+		return err
+	}
+	if cases, err = chooseSystems(cases, *chosen, binaries[baseName] != ""); err != nil {
 		return err
 	}
 	if in.dir == "" {
@@ -123,6 +140,13 @@ func measure(ctx context.Context) error {
 		}
 	}
 	missing := leaveOutMissing(cases)
+	if slices.ContainsFunc(cases, func(c *Case) bool { return c.Spec.Steady }) {
+		trial, err := countSyncs([]int{os.Getpid()}, in.dir)
+		trial.close()
+		if in.countsSyncs = err == nil; err != nil {
+			missing = append(missing, "Syncs are not counted: "+err.Error())
+		}
+	}
 	for _, line := range missing {
 		in.printLine(line)
 	}
@@ -146,6 +170,14 @@ func measure(ctx context.Context) error {
 		}
 	}
 	return r.text(os.Stdout)
+}
+
+// setBinary returns the function for a flag that gives the path of a server.
+func setBinary(name string) func(string) error {
+	return func(path string) (err error) {
+		binaries[name], err = exec.LookPath(path)
+		return err
+	}
 }
 
 // casesLike returns the cases for that number of nodes, or for both if it is 0, in which the name of a row matches pattern. With an empty

@@ -58,6 +58,7 @@ type Met struct {
 type runner struct {
 	dir         string // for the data of the servers; each server has its own directory there, which is removed afterwards
 	quick       bool   // idle servers are measured at once, and briefly
+	countsSyncs bool   // the kernel can count the syncs of steady cases
 	rounds      int
 	length      length
 	fillDivisor uint64       // servers are filled with this fraction of the records only
@@ -65,6 +66,8 @@ type runner struct {
 	printLine   func(string) // prints what has been measured
 
 	profile string // directory for profiles of the load processes; "": none
+
+	heavyWrites time.Time // when the disk last took heavyBytes or more
 }
 
 // cell is an entry of one row, or the entries of several rows that are measured on the same server.
@@ -139,6 +142,7 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 			if !cells[at].due(rounds) {
 				continue
 			}
+			in.restDisk(ctx, c)
 			began := time.Now()
 			if err := in.measureEntry(ctx, cells[at], fmt.Sprintf("round %d of %d", round+1, rounds)); err != nil {
 				return nil, err
@@ -151,7 +155,9 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 	}
 	for _, row := range rows {
 		for _, g := range row.Case.Goals {
-			row.Goals = append(row.Goals, row.met(g, rows))
+			if row.judges(g) {
+				row.Goals = append(row.Goals, row.met(g, rows))
+			}
 		}
 	}
 	return rows, nil
@@ -226,13 +232,36 @@ func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run,
 	return in.load(ctx, *s, spec)
 }
 
+// For some seconds after a large file was written and deleted, single syncs of a virtual disk can take 0.1 s.
+const heavyBytes, diskRest = 512 << 20, 5 * time.Second
+
+// restDisk waits before a case that measures latency, so that it does not pay for the writes of the load before it.
+func (in *runner) restDisk(ctx context.Context, c *Case) {
+	if in.quick || c.Metric.Name != median.Name && c.Metric.Name != p99.Name {
+		return
+	}
+	select {
+	case <-time.After(time.Until(in.heavyWrites.Add(diskRest))):
+	case <-ctx.Done():
+	}
+}
+
+// removeData removes the directory of a server. If that fails, the next run removes it.
+func (in *runner) removeData(dir string) {
+	size, _ := allocated(dir)
+	_ = os.RemoveAll(dir)
+	if size >= heavyBytes {
+		in.heavyWrites = time.Now()
+	}
+}
+
 // withServer starts a fresh server, fills it as the case requires, and calls use. use may replace the server with another one.
 func (in *runner) withServer(ctx context.Context, c *Case, system System, client string, use func(s **server, spec Spec) error) error {
 	dir, err := os.MkdirTemp(in.dir, prefix)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer in.removeData(dir)
 	nodes, err := newNodes(dir, max(1, c.Spec.Replicas))
 	if err != nil {
 		return err
@@ -259,7 +288,7 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 		}
 	} else if c.WarmsItself {
 		warming := spec
-		warming.Duration = in.length.warming
+		warming.Duration, warming.Neighbor = in.length.warming, false
 		if _, err := in.load(ctx, s, warming); err != nil {
 			return err
 		}
@@ -301,7 +330,8 @@ func (in *runner) load(ctx context.Context, s *server, spec Spec) (*Run, error) 
 	if err != nil {
 		return nil, err
 	}
-	what, err := json.Marshal(job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec})
+	what, err := json.Marshal(job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec,
+		CountSyncs: in.countsSyncs && spec.Steady})
 	if err != nil {
 		return nil, err
 	}

@@ -152,17 +152,18 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	return idleStreams(spec, func(name string) error {
+	create := func(name string) error {
 		empty := config
 		empty.Name, empty.Subjects = name, []string{name}
 		_, err := js.CreateStream(ctx, empty)
 		return err
-	})
+	}
+	return errors.Join(createAll(partitionStreams(spec)[1:], create), idleStreams(spec, create))
 }
 
 // Publisher returns one of these clients:
 //
-//   - "raw" uses the core protocol with its own reply subjects, and counts the answers. It costs least.
+//   - "raw" uses the core protocol with its own reply subjects, and counts the answers. It costs least. Only it has partitions.
 //   - "async" uses the library's asynchronous publish, which returns futures.
 //   - "fast" uses the library's fast batches, in which one ack covers many messages.
 //   - "atomic" uses atomic batches: the server stores and syncs a batch as a whole, or not at all.
@@ -181,7 +182,11 @@ func (j *jetStream) Publisher(ctx context.Context, address string, spec Spec) (b
 	}
 	switch spec.Client {
 	case "raw":
-		return newNATSRaw(nc, spec.InFlight, ackError)
+		raw, err := newNATSRaw(nc, spec.InFlight, ackError)
+		if spec.Partitions > 1 {
+			return natsPartitioned{raw, partitionStreams(spec)}, err
+		}
+		return raw, err
 	case "async":
 		return newNATSAsync(nc, js, spec.InFlight), nil
 	case "fast":

@@ -34,7 +34,7 @@ func (r *Report) html(w io.Writer) error {
 	held, all := r.held()
 	return page.Execute(w, struct {
 		*Report
-		Held, All int
-		Table     [][]string
-	}{r, held, all, r.table()})
+		Held, All     int
+		Table, Steady [][]string
+	}{r, held, all, r.table(), r.steadyTable()})
 }

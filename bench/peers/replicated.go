@@ -1,7 +1,9 @@
 package main
 
+import "slices"
+
 // threeNodeCases are the cases for a cluster of three nodes with three replicas of each record.
-var threeNodeCases = append([]Case{
+var threeNodeCases = slices.Concat([]Case{
 	{Name: "3 replicas, 1 in flight, p50", Spec: replicated(publishing(1, 1, 1, 128)), Metric: median,
 		Entries: []Entry{{System: "tidewire"}, {System: "floor"}, {System: "jetstream", Client: "raw"}, {System: "jetstream-always", Client: "raw"}},
 		Goals:   []Goal{{Than: "floor", Reach: 1.3}, {Than: "jetstream-always", Reach: 0.65, Stretch: 0.5}},
@@ -37,7 +39,7 @@ var threeNodeCases = append([]Case{
 			{Name: "3 replicas, 1,000 idle streams, resident memory", SameRuns: true, Metric: largest, Goals: []Goal{{Reach: 100}}},
 			{Name: "3 replicas, 1,000 idle streams, anonymous memory", SameRuns: true, Metric: largestOwn, Goals: []Goal{{Reach: 100}}},
 		}},
-}, kafkaClientCases("3 replicas, ", replicated)...)
+}, kafkaClientCases("3 replicas, ", replicated), steadyThreeNodes)
 
 var (
 	replayers   = []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered"}}

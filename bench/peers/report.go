@@ -27,6 +27,8 @@ type Report struct {
 	Machine Machine       `json:"machine"`
 	Floors  []Floor       `json:"floors"`
 	Rows    []*Row        `json:"rows"`
+
+	CountsSyncs bool `json:"counts_syncs"` // in the steady cases
 }
 
 // Machine describes the machine of the run.
@@ -45,7 +47,7 @@ type Floor struct {
 }
 
 func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
-	r := &Report{Began: time.Now(), Quick: quick, Rounds: in.rounds, Machine: describeMachine()}
+	r := &Report{Began: time.Now(), Quick: quick, Rounds: in.rounds, Machine: describeMachine(), CountsSyncs: in.countsSyncs}
 	var err error
 	if r.Servers, err = versions(cases); err != nil {
 		return nil, err
@@ -58,6 +60,7 @@ func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
 		}
 		r.Floors = append(r.Floors, Floor{fmt.Sprintf("write and fdatasync, %d KiB", size>>10), d.Latency})
 	}
+	in.heavyWrites = time.Now()
 	in.showStatus("round trip over loopback")
 	l, err := loopback(64)
 	if err != nil {
@@ -125,8 +128,14 @@ func (r *Report) text(to io.Writer) error {
 	for _, line := range r.table() {
 		fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
 	}
+	for i, line := range r.steadyTable() {
+		if i == 0 {
+			fmt.Fprintln(w)
+		}
+		fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
+	}
 	held, all := r.held()
-	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
+	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The first table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
 	for _, row := range r.Rows {
 		fmt.Fprintf(w, "\n%s (%s, %s)\n", row.Name, row.Metric, row.Unit)
 		fmt.Fprintln(w, "  system\tclient\tfsync\tmedian\tmin - max\truns\ttook s\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
@@ -227,6 +236,8 @@ func (m Met) measured(row *Row) (what, unit string) {
 		return m.Figure + " of the last load is", "x that of the second"
 	case m.Than != "":
 		return "tidewire is", "x " + m.Than
+	case m.Beside != "" && m.Figure != "":
+		return m.Figure + " is", "x " + m.Beside
 	case m.Beside != "":
 		return "tidewire is", "x " + m.Beside
 	case m.Figure != "":

@@ -42,8 +42,8 @@ func summary(w io.Writer, reports []*Report) error {
 	for i, row := range first.Rows {
 		var rows []*Row
 		for _, r := range reports {
-			if i >= len(r.Rows) || r.Rows[i].Name != row.Name {
-				return fmt.Errorf("the runs of %s and %s have different cases: only runs of the same cases fit in one table", r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
+			if i >= len(r.Rows) || r.Rows[i].Name != row.Name || len(r.Rows[i].Goals) != len(row.Goals) {
+				return fmt.Errorf("the runs of %s and %s have different cases or systems: only runs of the same cases fit in one table", r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
 			}
 			rows = append(rows, r.Rows[i])
 		}

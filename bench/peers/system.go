@@ -21,15 +21,26 @@ import (
 // subject is the subject of all records, and the name of the stream.
 const subject = "bench"
 
-// idleStreams calls create with the name of each stream that stays empty, for several streams at a time.
+func idleStream(i int) string { return fmt.Sprintf("idle-%d", i) }
+
+// idleStreams calls create with the name of each stream that stays empty.
 func idleStreams(spec Spec, create func(name string) error) error {
+	var names []string
+	for i := range spec.Streams - 1 {
+		names = append(names, idleStream(i))
+	}
+	return createAll(names, create)
+}
+
+// createAll calls create with each name, for several at a time.
+func createAll(names []string, create func(name string) error) error {
 	const atOnce = 16
 	var creating sync.WaitGroup
 	errs := make([]error, atOnce)
 	for first := range atOnce {
 		creating.Go(func() {
-			for i := first; i < spec.Streams-1 && errs[first] == nil; i += atOnce {
-				errs[first] = create(fmt.Sprintf("idle-%d", i))
+			for i := first; i < len(names) && errs[first] == nil; i += atOnce {
+				errs[first] = create(names[i])
 			}
 		})
 	}
@@ -70,6 +81,7 @@ type node struct {
 
 var systems = []System{
 	tidewire{},
+	tidewire{base: true},
 	floor{},
 	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
 	kafkaDoor{},
@@ -92,7 +104,13 @@ func systemNamed(name string) (System, error) {
 // tools is the directory with the servers that make has built. If a server is not there, tool searches PATH.
 var tools string
 
+// binaries has the servers whose paths the user has given, by name.
+var binaries = map[string]string{}
+
 func tool(name string) (string, error) {
+	if path, ok := binaries[name]; ok {
+		return path, nil
+	}
 	if path := filepath.Join(tools, name); tools != "" {
 		if _, err := os.Stat(path); err == nil {
 			return path, nil
@@ -107,7 +125,10 @@ func tool(name string) (string, error) {
 
 // versions returns the version of each server in the cases, as the server prints it.
 func versions(cases []*Case) (all []string, err error) {
-	for _, ask := range []struct{ system, server, version string }{{"tidewire", "tidewire", "version"}, {"jetstream", "nats-server", "--version"}, {"redis", "redis-server", "--version"}} {
+	for _, ask := range []struct{ system, server, version string }{
+		{"tidewire", "tidewire", "version"}, {baseName, baseName, "version"},
+		{"jetstream", "nats-server", "--version"}, {"redis", "redis-server", "--version"},
+	} {
 		if !measures(cases, ask.system) {
 			continue
 		}
@@ -118,6 +139,9 @@ func versions(cases []*Case) (all []string, err error) {
 		said, err := exec.Command(path, ask.version).Output()
 		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", path, ask.version, err)
+		}
+		if ask.system == baseName {
+			said = append([]byte(baseName+": "), said...)
 		}
 		all = append(all, strings.Join(strings.Fields(string(said)), " "))
 	}
@@ -325,16 +349,19 @@ func (s *server) kill() {
 	}
 }
 
-// lastPort is the last port that freeAddress tried, counted from 15000. The system uses ports from 32768 on for outgoing
-// connections. So it could take such a port before the server listens on it.
-var lastPort atomic.Int32
+// Servers listen on ports from firstPort on. The system uses ports from 32768 on for outgoing connections. So it could take such a
+// port before the server listens on it.
+var (
+	firstPort  = 15001
+	triedPorts atomic.Int32
+)
 
 // freeAddress returns a loopback address on which no program listens.
 func freeAddress() (string, error) {
 	for {
-		port := 15000 + lastPort.Add(1)
+		port := firstPort + int(triedPorts.Add(1)) - 1
 		if port >= 32768 {
-			return "", errors.New("no port from 15001 to 32767 is free")
+			return "", fmt.Errorf("no port from %d to 32767 is free", firstPort)
 		}
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			return l.Addr().String(), l.Close()

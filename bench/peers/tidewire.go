@@ -14,13 +14,20 @@ import (
 // tidewire is a node or a cluster with its default settings.
 type tidewire struct {
 	profiled bool // the node serves profiles
+	base     bool // it runs the build that -base names
 }
 
-func (tidewire) Name() string  { return "tidewire" }
+func (t tidewire) Name() string {
+	if t.base {
+		return baseName
+	}
+	return "tidewire"
+}
+
 func (tidewire) Fsync() string { return "before every ack" }
 
 func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
-	server, err := tool("tidewire")
+	server, err := tool(t.Name())
 	if err != nil {
 		return nil, err
 	}
@@ -117,6 +124,26 @@ const atLeader = "at leader"
 func (tidewire) Route(ctx context.Context, address string, spec Spec) (*bench.Route, error) {
 	cfg := bench.RoundTripConfig{Server: address, Subject: subject, AtLeader: spec.Client == atLeader}
 	return cfg.Tidewire(ctx)
+}
+
+func (tidewire) Join(ctx context.Context, address string, _ Spec) (*bench.Route, error) {
+	c, err := client.Connect(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	member, err := c.Consumer(ctx, groupName, subject, client.FromFirst())
+	if err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	values := func(yield func([]byte, error) bool) {
+		for r, err := range member.All(ctx) {
+			if !yield(r.Value, err) {
+				return
+			}
+		}
+	}
+	return &bench.Route{Values: values, Close: func() { _, _ = member.Close(), c.Close() }}, nil
 }
 
 // leader returns the address of the node that leads the first partition of the stream.
