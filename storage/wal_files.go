@@ -40,7 +40,7 @@ func (f *walFile) fits(size int64) bool { return f.end+size < f.size }
 // write durably adds sectors to the lap.
 func (f *walFile) write(sectors []byte) error {
 	sealSectors(sectors, f.seed, f.lap, f.end)
-	if _, err := f.file.WriteAt(sectors, f.end); err != nil {
+	if _, err := f.file.WriteVAt([][]byte{sectors}, f.end); err != nil {
 		return err
 	}
 	f.end += int64(len(sectors))
