@@ -77,7 +77,7 @@ func (j *jetStream) Join(ctx context.Context, address string, spec Spec) (_ *ben
 					cancel(err)
 				}
 			}
-		})
+		}, jetstream.PullExpiry(3*time.Second)) // a new consumer in a cluster may not answer its first pull; the default waits 30 s
 		return err
 	})
 	if err != nil {
