@@ -22,7 +22,7 @@ type followers struct {
 	end       context.CancelFunc
 	byServer  map[hraft.ServerID]*follower
 	calls     sync.WaitGroup // pushes, probes and early appends
-	pause     pushPause
+	late      latePush
 	witness   witness // of all terms
 
 	reads      atomic.Uint64 // numbers the reads that need a majority (group_readindex.go)
@@ -37,6 +37,7 @@ type follower struct {
 	knownCommit          uint64       // the highest commit index that the follower knows; never above matched
 	sentCommit           uint64       // the highest one that was sent to it, perhaps without an answer
 	noReaders            bool         // its last answer said that no reader waits there
+	pauseEnd             time.Time    // without readers, it gets no push before this time
 	appending            bool         // an ordinary append is in progress
 	sending, sendingTerm uint64       // the last entry that it covers, and the term of that entry
 	refuses              bool         // the last append to it has failed, for example because its disk is full

@@ -57,8 +57,8 @@ type ContextPeers interface {
 type directPeers interface {
 	// begin sends req and returns the function that waits for the answer, which need not be called. It returns nil if it has not sent req.
 	begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer
-	// tell sends req, and the other node does not answer. It returns false if it has not sent req.
-	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool
+	// tell sends req, and the other node does not answer. It returns false if it has not sent req. mode is not sendNow.
+	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool
 	// rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the group's other beats.
 	rest(group uint64, to ServerID, req *restRequest, late bool) restCall
 }

@@ -12,19 +12,20 @@ import (
 // acknowledged some. The append names the last entry that the follower has acknowledged in this term, so Raft's own checks make it safe.
 //
 // A push costs both nodes a system call and a switch of threads. So the follower does not answer it, and a follower without readers gets at
-// most one in pushEvery: in between, the next entry carries the commit index. After each answered heartbeat, the leader repeats the last
-// push with an answer, because it may have been lost. An idle group sends none.
+// most one in pushEvery: in between, the next entry carries the commit index. Its push also waits for the next write to
+// its node, which on a busy node is an entry of another group. After each answered heartbeat, the leader repeats the
+// last push with an answer, because it may have been lost. An idle group sends none.
 
 const (
-	// pushEvery is how long a follower without readers may wait for a commit.
-	pushEvery = 10 * time.Millisecond
+	// pushEvery is how long a follower without readers may wait for a commit: in a pause, or for a write.
+	pushEvery = gatherTime
 	// readersFor is how long a follower counts as one with readers after a reader last waited. A reader that keeps up does not wait while
 	// it gets records.
 	readersFor = time.Second
 )
 
-// pushPause is the time after a push in which only followers with readers get another. followers.mu guards it.
-type pushPause struct {
+// latePush sends the commits that followers have missed during their pause. followers.mu guards it.
+type latePush struct {
 	timer *time.Timer
 	runs  bool
 }
@@ -40,47 +41,54 @@ func (g *Group) push() {
 func (t *transport) push() {
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
-	t.pushLocked()
+	t.pushLocked(sendGathered)
 }
 
-func (t *transport) pushLocked() {
+// pushLocked is push. unhurried says how it sends to followers without readers.
+func (t *transport) pushLocked(unhurried sendMode) {
 	s := &t.followers
 	if len(s.byServer) == 0 {
 		return
 	}
-	commit, paused := uint64(t.group.commitIndex()), s.pause.runs
+	commit := uint64(t.group.commitIndex())
 	for _, f := range s.byServer {
 		covered := min(commit, f.matched)
-		if f.appending || f.pushing || covered <= max(f.knownCommit, f.sentCommit) || paused && f.noReaders {
+		if f.appending || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
 			continue
 		}
-		if req := t.appendAfter(f, s.term, covered); t.tell(f.id, &req) {
+		mode := sendWithoutBlocking
+		if f.noReaders {
+			now := time.Now()
+			if now.Before(f.pauseEnd) {
+				t.pushAtLocked(f.pauseEnd)
+				continue
+			}
+			mode, f.pauseEnd = unhurried, now.Add(pushEvery)
+		}
+		if req := t.appendAfter(f, s.term, covered); t.tell(f.id, &req, mode) {
 			f.sentCommit = covered
 		} else {
 			t.pushWithAnswerLocked(f)
 		}
-		if f.noReaders {
-			t.pauseLocked()
-		}
 	}
 }
 
-// pauseLocked begins a pause, unless one runs. At its end, the followers get what they have missed.
-func (t *transport) pauseLocked() {
+// pushAtLocked schedules a push, unless one is scheduled. That push has already waited, so it is written at once.
+func (t *transport) pushAtLocked(at time.Time) {
 	s := &t.followers
-	if s.pause.runs {
+	if s.late.runs {
 		return
 	}
-	s.pause.runs = true
-	if s.pause.timer != nil {
-		s.pause.timer.Reset(pushEvery)
+	s.late.runs = true
+	if s.late.timer != nil {
+		s.late.timer.Reset(time.Until(at))
 		return
 	}
-	s.pause.timer = time.AfterFunc(pushEvery, func() {
+	s.late.timer = time.AfterFunc(time.Until(at), func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.pause.runs = false
-		t.pushLocked()
+		s.late.runs = false
+		t.pushLocked(sendWithoutBlocking)
 	})
 }
 
@@ -115,7 +123,7 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	case err != nil:
 	case resp.Success:
 		f.knownCommit, f.contact = max(f.knownCommit, req.LeaderCommitIndex), time.Now()
-		t.pushLocked()
+		t.pushLocked(sendGathered)
 	default:
 		f.matched = 0 // the follower has lost that entry; raft will notice it with its next append
 	}

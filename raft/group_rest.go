@@ -86,7 +86,7 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 		ask := &restRequest{RPCHeader: req.RPCHeader, term: req.Term, last: last}
 		if call := peers.rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
-			wake := func() { peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat()) }
+			wake := func() { peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat(), sendWithoutBlocking) }
 			f.rest = &leaderRest{restCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
 		}
 	}

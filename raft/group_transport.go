@@ -142,9 +142,9 @@ func (t *transport) begin(to hraft.ServerID, req *hraft.AppendEntriesRequest) aw
 }
 
 // tell sends an empty append that gets no answer, without blocking. It reports whether it could.
-func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest) bool {
+func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	peers, ok := t.group.cfg.Peers.(directPeers)
-	return ok && t.group.Failed() == nil && peers.tell(t.group.cfg.ID, ServerID(to), req)
+	return ok && t.group.Failed() == nil && peers.tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
 // callBriefly sends a request whose answer is useless after the time of an election.

@@ -188,10 +188,10 @@ func (m *Mux) begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) 
 }
 
 // tell implements directPeers.
-func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool {
+func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	s := m.connected(to)
 	msg, err := encodeRequest(group, req, nil)
-	return s != nil && err == nil && s.send(msg, noAnswer, sendWithoutBlocking) == nil
+	return s != nil && err == nil && s.send(msg, noAnswer, mode) == nil
 }
 
 // connected returns the connection to a server, or nil if there is none.

@@ -57,8 +57,8 @@ func (p generationPeers) begin(group uint64, to ServerID, req *hraft.AppendEntri
 	return p.mux.begin(group|p.bits, to, req)
 }
 
-func (p generationPeers) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool {
-	return p.mux.tell(group|p.bits, to, req)
+func (p generationPeers) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
+	return p.mux.tell(group|p.bits, to, req, mode)
 }
 
 func (p generationPeers) rest(group uint64, to ServerID, req *restRequest, late bool) restCall {
