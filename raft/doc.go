@@ -101,6 +101,7 @@
 //	the group's leadership      handles each gain and loss of leadership, one after the other
 //	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
 //	one goroutine per request   Group.Serve, for another node (mux_serve.go)
+//	a connection's writer       sends the frames of many groups with one write (mux_conn.go)
 //
 // # Problems of hashicorp/raft
 //

@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,7 +23,7 @@ const (
 	pingAfter = 250 * time.Millisecond
 	// lostAfter is how long nothing may arrive before the connection counts as lost.
 	lostAfter = 2 * time.Second
-	// gatherTime is how long heartbeats and their answers wait for others, so that they are written together.
+	// gatherTime is how long frames that are not urgent, such as heartbeats, wait for others, so that they are written together.
 	gatherTime = 10 * time.Millisecond
 	// writeBytes is about how much payload of ordinary frames one write sends.
 	writeBytes = 256 << 10
@@ -32,6 +33,8 @@ const (
 	// roomBytes is how much a socket that is ready for writing takes without blocking. Linux calls a socket ready if a third of its buffer
 	// is free, and gives an established connection at least 45 KiB.
 	roomBytes = 8 << 10
+	// loneAppends is how many appends one group has in progress: an ordinary one, and an early one after it.
+	loneAppends = 2
 	// readBytes is the size of the read buffer. The head of any append fits into it.
 	readBytes = 64 << 10
 )
@@ -44,13 +47,16 @@ var errSilent = errors.New("raft: nothing arrived from the other node for too lo
 // silent. One goroutine reads, and any goroutine may send.
 //
 // If no other goroutine is writing, a goroutine that sends a frame writes it itself. That saves a switch of goroutines for each publish.
-// Otherwise the frame is queued, and the goroutine that is writing sends it too.
+// Otherwise the frame is queued, and the writer goroutine sends it. On a busy connection the writer sends all frames, so
+// that one write carries those of many groups. It waits for no timer.
 type muxConn struct {
 	conn    net.Conn
 	in      *bufio.Reader
 	hasRoom func() bool   // reports whether the socket is ready for writing
 	heard   atomic.Int64  // when the last bytes arrived, in Unix nanoseconds
 	ended   chan struct{} // closed by close
+	wake    chan struct{} // tells the writer goroutine to write; closed by close
+	appends atomic.Int32  // appends with entries that are not answered yet
 
 	background sync.WaitGroup // everything that this connection has started
 
@@ -72,10 +78,11 @@ type muxConn struct {
 
 // newMuxConn takes over conn. It closes conn when ctx ends, if not earlier.
 func newMuxConn(ctx context.Context, conn net.Conn) *muxConn {
-	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{})}
+	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{}), wake: make(chan struct{}, 1)}
 	c.in = bufio.NewReaderSize(c, readBytes)
 	c.heard.Store(time.Now().UnixNano())
 	c.background.Go(func() { c.keepAlive(ctx) })
+	c.background.Go(c.writer)
 	return c
 }
 
@@ -92,9 +99,10 @@ func (c *muxConn) closeLocked() {
 	}
 	c.closed = true
 	c.small, c.ready, c.bulk = nil, nil, nil
-	if c.waiting && c.gather.Stop() {
-		c.background.Done()
+	if c.waiting {
+		c.gather.Stop()
 	}
+	close(c.wake)
 	close(c.ended)
 	c.conn.Close()
 }
@@ -241,8 +249,8 @@ func (c *muxConn) payload(f incoming) ([]byte, error) {
 type sendMode uint8
 
 const (
-	// sendNow: the caller writes it, unless another goroutine is writing. A write blocks while the other node does not read, at most until
-	// the connection counts as lost.
+	// sendNow: the caller writes it, unless another goroutine is writing or the connection is busy. A write blocks
+	// while the other node does not read, at most until the connection counts as lost.
 	sendNow sendMode = iota
 	// sendGathered: it waits up to gatherTime for others, to be written together.
 	sendGathered
@@ -283,16 +291,14 @@ func (c *muxConn) send(m message, corr uint32, mode sendMode) error {
 	case c.writing:
 	case mode == sendGathered:
 		c.writeSoonLocked()
+	case c.busy():
+		c.wakeWriterLocked()
 	default:
 		c.writing = true
 		if mode == sendNow && m.size <= bulkBytes || mode == sendWithoutBlocking && len(c.small)+m.size <= roomBytes && c.hasRoom() {
 			c.writeLocked()
 		}
-		if c.queuedLocked() {
-			c.background.Go(c.writeAll)
-		} else {
-			c.writing = false
-		}
+		c.wakeWriterLocked()
 	}
 	return nil
 }
@@ -303,7 +309,6 @@ func (c *muxConn) writeSoonLocked() {
 		return
 	}
 	c.waiting = true
-	c.background.Add(1)
 	if c.gather == nil {
 		c.gather = time.AfterFunc(gatherTime, c.gathered)
 	} else {
@@ -313,26 +318,38 @@ func (c *muxConn) writeSoonLocked() {
 
 // gathered is called when gatherTime is over.
 func (c *muxConn) gathered() {
-	defer c.background.Done()
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.waiting = false
-	write := !c.writing && c.queuedLocked()
-	c.writing = c.writing || write
-	c.mu.Unlock()
-	if write {
-		c.writeAll()
+	if !c.writing {
+		c.wakeWriterLocked()
 	}
 }
 
-// writeAll writes until the queue is empty. The caller has set writing.
-func (c *muxConn) writeAll() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for c.queuedLocked() {
-		c.writeLocked()
+// wakeWriterLocked leaves what is queued to the writer goroutine. No other goroutine may be writing.
+func (c *muxConn) wakeWriterLocked() {
+	if c.writing = c.queuedLocked(); c.writing {
+		c.wake <- struct{}{} // never blocks: the writer takes the value before it clears writing
 	}
-	c.writing = false
 }
+
+// writer writes the frames that their senders do not write, until the connection is closed.
+func (c *muxConn) writer() {
+	for range c.wake {
+		if c.busy() {
+			runtime.Gosched() // groups that are ready to run add their frames first
+		}
+		c.mu.Lock()
+		for c.queuedLocked() {
+			c.writeLocked()
+		}
+		c.writing = false
+		c.mu.Unlock()
+	}
+}
+
+// busy reports whether several groups have appends in progress, so that more frames are likely to follow at once.
+func (c *muxConn) busy() bool { return c.appends.Load() > loneAppends }
 
 func (c *muxConn) queuedLocked() bool { return !c.closed && len(c.small)+len(c.ready)+len(c.bulk) > 0 }
 

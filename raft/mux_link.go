@@ -152,8 +152,8 @@ type session struct {
 	to         ServerID
 	unanswered *semaphore.Weighted
 
-	callsMu sync.Mutex                     // guards the fields below
-	calls   map[uint32]chan incomingAnswer // by Corr; nil once the connection has ended
+	callsMu sync.Mutex      // guards the fields below
+	calls   map[uint32]call // by Corr; nil once the connection has ended
 	corr    uint32
 }
 
@@ -165,7 +165,7 @@ type incomingAnswer struct {
 func newSession(ctx context.Context, conn net.Conn, to ServerID) *session {
 	return &session{
 		muxConn: newMuxConn(ctx, conn), to: to,
-		calls: map[uint32]chan incomingAnswer{}, unanswered: semaphore.NewWeighted(unansweredBytes),
+		calls: map[uint32]call{}, unanswered: semaphore.NewWeighted(unansweredBytes),
 	}
 }
 
@@ -190,9 +190,12 @@ func (s *session) run() error {
 func (s *session) take(corr uint32) chan incomingAnswer {
 	s.callsMu.Lock()
 	defer s.callsMu.Unlock()
-	answer := s.calls[corr]
+	c := s.calls[corr]
 	delete(s.calls, corr)
-	return answer
+	if c.entries {
+		s.appends.Add(-1)
+	}
+	return c.answer
 }
 
 // end closes the connection, fails the calls in progress and waits for everything that the connection has started.
@@ -202,8 +205,8 @@ func (s *session) end() {
 	calls := s.calls
 	s.calls = nil
 	s.callsMu.Unlock()
-	for _, answer := range calls {
-		close(answer)
+	for _, c := range calls {
+		close(c.answer)
 	}
 	s.background.Wait()
 }
@@ -232,17 +235,21 @@ type call struct {
 	session *session
 	group   uint64
 	corr    uint32
+	entries bool                // it counts in muxConn.appends
 	answer  chan incomingAnswer // has one place; closed if the connection ends first
 }
 
 // begin sends a request. The session forgets the call when the answer arrives, also if nobody waits for it.
 func (s *session) begin(m message, mode sendMode) (call, error) {
-	c := call{session: s, group: m.group, answer: make(chan incomingAnswer, 1)}
+	c := call{session: s, group: m.group, entries: m.kind == kindAppend && m.size > 0, answer: make(chan incomingAnswer, 1)}
 	s.callsMu.Lock()
 	if s.calls != nil {
 		s.corr = max(s.corr+1, noAnswer+1)
 		c.corr = s.corr
-		s.calls[c.corr] = c.answer
+		s.calls[c.corr] = c
+		if c.entries {
+			s.appends.Add(1)
+		}
 	}
 	s.callsMu.Unlock()
 	if c.corr == noAnswer || s.send(m, c.corr, mode) != nil {

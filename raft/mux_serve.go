@@ -19,7 +19,7 @@ const (
 	// limit only bounds memory if something is wrong, because each group sends only a few requests at a time.
 	maxServing = 1 << 14
 	// maxIdle is how many goroutines of one connection wait for a request. A new goroutine would first have to grow its stack.
-	maxIdle = 2
+	maxIdle = 16
 )
 
 // Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then it closes conn and
@@ -151,6 +151,10 @@ func (s *server) serve(ctx context.Context, f incoming, request any, body []byte
 		}
 		s.answer(ctx, f, answer, err, sendNow)
 		return
+	}
+	if r, ok := request.(*hraft.AppendEntriesRequest); ok && len(r.Entries) > 0 {
+		s.appends.Add(1)
+		defer s.appends.Add(-1)
 	}
 	g, err := s.mux.group(ctx, f.group)
 	if err == nil {
