@@ -112,3 +112,27 @@ func TestANodeThatDoesNotReadBlocksNoSender(t *testing.T) {
 		must(t, s.send(m, noAnswer, sendWithoutBlocking)) // a write that blocks ends when the connection is lost
 	}
 }
+
+// A push to a follower without readers leaves with the next write to its node, or after pushEvery.
+func TestAPushWithoutReadersJoinsTheNextWrite(t *testing.T) {
+	noReaders := func(_ ServerID, c *PartitionConfig) { c.ReadersWait = func() bool { return false } }
+	watchTrio(t, noReaders, func(t *testing.T, w *watchedTrio) {
+		_, release := w.replicas["1.1"].node.fs.holdSync()
+		time.AfterFunc(time.Millisecond, release) // when the writes of the entry have ended
+		w.publish("1.1")
+		_, _ = w.net.muxes["1.1"].Ask(t.Context(), "2.1", 1, nil) // only the write matters
+		synctest.Wait()
+		if asked, other := w.replicas["2.1"].HighWatermark(), w.replicas["3.1"].HighWatermark(); asked != 1 || other != 0 {
+			t.Fatalf("the high watermarks are %d and %d, want 1 and 0", asked, other)
+		}
+		for _, gap := range []time.Duration{0, pushEvery / 2, pushEvery, 3 * pushEvery / 2} {
+			w.publish("1.1")
+			pass(gap)
+			w.publish("1.1")
+			pass(pushEvery)
+			if high := w.replicas["3.1"].HighWatermark(); high != storage.Offset(w.next) {
+				t.Errorf("with %v between records, the high watermark is %d, want %d", gap, high, w.next)
+			}
+		}
+	})
+}
