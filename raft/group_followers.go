@@ -48,6 +48,7 @@ type follower struct {
 	heartbeats           int          // how many it has answered since its last entry or probe
 	rest                 *leaderRest  // nil if it does not rest
 	contact              time.Time    // when it last answered
+	accepted             time.Time    // when it last accepted entries; zero if it must get the next heartbeat
 	written              int64        // logStore.written at the last append; only slowDown uses it, without the lock
 
 	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
@@ -142,6 +143,9 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 		s.witness.note(ServerID(f.id), req.Term, f.matched)
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
 		f.noReaders = resp.NoRetryBackoff
+		if len(req.Entries) > 0 {
+			f.accepted = f.contact
+		}
 	}
 }
 

@@ -3,9 +3,31 @@ package raft
 import (
 	"context"
 	"errors"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 )
+
+// freshPerLease divides LeaderLease into the time for which accepted entries stand in for a heartbeat. A leader that is
+// partitioned steps down at most that much later.
+const freshPerLease = 30
+
+// sendHeartbeat sends a heartbeat, unless f has just accepted entries. raft counts those as contact on both replicas.
+func (t *transport) sendHeartbeat(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+	t.followers.mu.Lock()
+	fresh := time.Since(f.accepted) < t.group.cfg.LeaderLease/freshPerLease
+	t.followers.mu.Unlock()
+	if fresh {
+		*resp = hraft.AppendEntriesResponse{Term: req.Term, Success: true}
+		return nil
+	}
+	err := t.call(ctx, f.id, req, resp, nil)
+	t.followers.answered(f, nil, nil, err)
+	if err == nil {
+		t.repeatPush(f)
+	}
+	return err
+}
 
 // deliverHeartbeat gives a heartbeat to raft. If raft is busy with a slow write of the same leader's entries, it answers
 // in raft's place, so that the leader keeps its lease. The answer changes no state, and is true: raft raises its term

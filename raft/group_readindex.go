@@ -129,6 +129,9 @@ func (r *run) probe(ctx context.Context, f *follower, req *hraft.AppendEntriesRe
 		return false
 	}
 	if resp.Term > req.Term {
+		r.trans.followers.mu.Lock()
+		f.accepted = time.Time{}
+		r.trans.followers.mu.Unlock()
 		r.raft.VerifyLeader() // raft sends its own heartbeats now, and steps down when they are refused
 	}
 	return resp.Term == req.Term

@@ -170,12 +170,7 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 		return nil
 	}
 	if isHeartbeat(req) {
-		err := t.call(ctx, id, req, resp, nil)
-		t.followers.answered(f, nil, nil, err)
-		if err == nil {
-			t.repeatPush(f)
-		}
-		return err
+		return t.sendHeartbeat(ctx, f, req, resp)
 	}
 	if err := t.load(req); err != nil {
 		return err
