@@ -43,8 +43,8 @@ type WALConfig struct {
 	// FS has the same root as that of the logs. Required.
 	FS FS
 
-	// FileBytes is the size up to which each of the two files grows under load. The logs buffer at most as much in memory
-	// as the files have. Default 32 MiB; from 16 KiB to 128 MiB. Smaller files need more checkpoints.
+	// FileBytes is the size up to which each of the two files grows if many logs are busy. They buffer at most as much
+	// in memory as the files have. Default 32 MiB; from 16 KiB to 128 MiB. Smaller files need more checkpoints.
 	FileBytes int64
 
 	// Mark durably stores the id of the WAL, where it keeps out programs that do not know a WAL. 0 removes the mark.

@@ -127,7 +127,10 @@ func (w *WAL) flush(segments []*segment) error {
 
 // prepare makes a file whose records are in the segments ready for its next lap.
 func (w *WAL) prepare(f *walFile, erase bool) error {
-	filled := f.filled
+	size := f.size
+	if f.filled { // more room would save no syncs, because the buffers are limited too
+		size = min(walGrowth*f.size, int64(len(f.segments))*mostBuffered)
+	}
 	if err := f.begin(f.lap + 2); err != nil {
 		return err
 	}
@@ -140,10 +143,8 @@ func (w *WAL) prepare(f *walFile, erase bool) error {
 		}
 		f.used = walBlock
 	}
-	if filled {
-		if err := w.grow(f, walGrowth*f.size); !errors.Is(err, errNoRoom) {
-			return err
-		}
+	if err := w.grow(f, size); !errors.Is(err, errNoRoom) {
+		return err
 	}
 	return nil
 }

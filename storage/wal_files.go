@@ -10,7 +10,7 @@ const (
 	// walStep is the first size of a file. It is also how much is written between two syncs while a file grows or is
 	// erased, so that other syncs never wait long.
 	walStep = 1 << 20
-	// walGrowth is the factor by which a file grows after a lap has filled it.
+	// walGrowth is the largest factor by which a file grows after a lap has filled it.
 	walGrowth = 8
 )
 

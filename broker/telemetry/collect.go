@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 // collector collects what loops and streams have counted, and the state of the node.
@@ -47,6 +49,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.collectLoops(emit, &s)
 	c.collectState(emit, &s)
 	c.collectQuotas(emit)
+	c.collectWAL(emit)
 
 	out <- c.queue.collect(ackSeconds, "queue")
 	out <- c.fsync.collect(ackSeconds, "fsync")
@@ -160,10 +163,6 @@ func (c *collector) collectState(emit emitter, s *State) {
 	emit(logBytes, float64(s.LogBytes))
 	emit(logSegments, float64(s.LogSegments))
 	emit(poolBytes, float64(s.PoolBytes))
-	emit(walBytes, float64(s.WAL.Bytes))
-	emit(walSyncs, float64(s.WAL.Syncs))
-	emit(walCheckpoints, float64(s.WAL.Checkpoints))
-	emit(walOverflows, float64(s.WAL.Overflows))
 	emit(writeAge, s.WriteAge.Seconds())
 	emit(writeFailed, oneIf(s.Failed))
 	emit(raftGroups, float64(s.Groups))
@@ -215,6 +214,17 @@ func oneIf(on bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+func (c *collector) collectWAL(emit emitter) {
+	var s storage.WALStats
+	if c.cfg.WAL != nil {
+		s = c.cfg.WAL()
+	}
+	emit(walBytes, float64(s.Bytes))
+	emit(walSyncs, float64(s.Syncs))
+	emit(walCheckpoints, float64(s.Checkpoints))
+	emit(walOverflows, float64(s.Overflows))
 }
 
 func (c *collector) collectQuotas(emit emitter) {

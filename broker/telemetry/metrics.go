@@ -26,6 +26,8 @@ type Config struct {
 	State func() State
 	// Quotas returns the limits of the quotas, in the same way. nil: there are none.
 	Quotas func() []Quota
+	// WAL returns the figures of the write-ahead log, in the same way. nil: it is off.
+	WAL func() storage.WALStats
 }
 
 // State is the state of a node when metrics are collected.
@@ -42,7 +44,6 @@ type State struct {
 	DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                       bool
 	LogBytes, PoolBytes            int64
-	WAL                            storage.WALStats
 	LogSegments                    int
 	WriteAge                       time.Duration
 	Failed                         bool

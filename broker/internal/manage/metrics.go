@@ -20,10 +20,14 @@ import (
 )
 
 // NewMetrics makes the metrics of a node. They can be collected once the node listens.
-func NewMetrics(env *base.Env, loops int, measure func() telemetry.State) *telemetry.Metrics {
+func NewMetrics(env *base.Env, loops int, manager func() *Manager) *telemetry.Metrics {
 	cfg := env.Config()
 	return telemetry.New(telemetry.Config{Version: env.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
-		Streams: cfg.MetricStreams, Loops: loops, State: measure, Quotas: func() []telemetry.Quota { return measureQuotas(&env.Usage) }})
+		Streams: cfg.MetricStreams, Loops: loops,
+		State:  func() telemetry.State { return manager().Measure() },
+		Quotas: func() []telemetry.Quota { return measureQuotas(&env.Usage) },
+		WAL:    func() storage.WALStats { return manager().disk.WAL.Stats() },
+	})
 }
 
 // webConfig is what the node serves over HTTP.
@@ -62,7 +66,6 @@ func (mg *Manager) Measure() telemetry.State {
 			{Name: "outbound", Used: mg.Outbound.Load(), Limit: cfg.OutboundMemory},
 			{Name: "inbound", Used: mg.Inbound.Load() + mg.InboundReserve.Load(), Limit: cfg.InboundMemory},
 		},
-		WAL:       mg.disk.WAL.Stats(),
 		PoolBytes: mg.disk.Pool.Bytes(), WriteAge: mg.replicas.WriteAge(), Failed: mg.Err() != nil, AuditDropped: mg.guard.Audit.Dropped.Load(),
 		Groups: 1, CommitLag: mg.Catalog.CommitLag(), ConsumerStalled: mg.consumers.StalledFor(), Held: make(map[string]telemetry.Held),
 		CatalogLed: mg.Catalog.Group().Leader() != "", ClockDistrusted: mg.disk.ClockDoubt.Load(),
