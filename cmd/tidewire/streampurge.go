@@ -85,7 +85,7 @@ still have a copy.`,
 			if err != nil {
 				return err
 			}
-			return v.print(purged{Name: gone.Name, Purged: true}, func() { fmt.Fprintf(a.out, "stream %s is purged: its data are removed\n", gone.Name) })
+			return v.print(purged{Name: gone.Name, Purged: true}, func() { fmt.Fprintf(a.out, "stream %s is purged: its data are being removed\n", gone.Name) })
 		},
 	}
 	cn = a.connection(c)

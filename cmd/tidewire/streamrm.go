@@ -115,7 +115,7 @@ func (a *app) sayRemoved(v *view, r removed) error {
 	return v.print(r, func() {
 		switch {
 		case r.Purged:
-			fmt.Fprintf(a.out, "stream %s is deleted, and its data are removed\n", r.Name)
+			fmt.Fprintf(a.out, "stream %s is deleted, and its data are being removed\n", r.Name)
 		case r.PurgeAt == nil:
 			fmt.Fprintf(a.out, "stream %s is deleted\n", r.Name)
 		default:
