@@ -64,6 +64,11 @@ func (o *osFile) writeRest(part [][]byte, done int, pos int64) (int, error) {
 	return total, nil
 }
 
+// Allocate extends the file to size, and takes its space without writing it.
+func (o *osFile) Allocate(size int64) error {
+	return os.NewSyscallError("fallocate", unix.Fallocate(o.fd, 0, 0, size))
+}
+
 func (o *osFile) datasync() error {
 	for {
 		err := unix.Fdatasync(o.fd)

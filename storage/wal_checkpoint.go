@@ -95,6 +95,7 @@ func (w *WAL) checkpoint(endLap, erase bool) error {
 	f, free := w.older, w.free
 	w.writing.Unlock()
 	if free {
+		_ = w.noteEnd() // the next checkpoint reports a lasting error
 		return nil
 	}
 	if err := w.flush(f.segments); err != nil {
@@ -134,7 +135,7 @@ func (w *WAL) prepare(f *walFile, erase bool) error {
 	if err := f.begin(f.lap + 2); err != nil {
 		return err
 	}
-	if err := w.noteLap(f.lap); err != nil {
+	if err := w.noteEnd(); err != nil {
 		return err
 	}
 	if erase {

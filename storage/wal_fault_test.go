@@ -116,7 +116,6 @@ func TestWALCorruption(t *testing.T) {
 		{"misplaced sector", 512, true, func(b []byte, at int) []byte { copy(b[at:], b[4096:][:512]); return b }},
 		{"zero block", 512, false, func(b []byte, at int) []byte { clear(b[at:][:4096]); return b }},
 		{"zero end", 512, false, func(b []byte, at int) []byte { clear(b[at+512:]); return b }},
-		{"truncated", 256, false, func(b []byte, at int) []byte { return b[:at+512] }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			losses := 0
@@ -164,20 +163,26 @@ func TestWALRefusesLostFiles(t *testing.T) {
 	n := busyWAL(t)
 	old, other := n.fs.Image(1), busyWAL(t).fs
 	noError(t, n.wal.Checkpoint(), n.logs[2].Roll(), n.together(100, 0, 1, 2))
+	sameLap := n.fs.Image(1)
+	noError(t, n.put(0, 100), n.wal.FreeOlder())
 	wal := []string{"wal/0", "wal/1"}
 	for name, tc := range map[string]struct {
 		files []string
 		with  func(name string) []byte // nil: the files are missing
 	}{
-		"missing":          {wal, nil},
-		"one is missing":   {wal[:1], nil},
-		"emptied":          {wal, func(string) []byte { return nil }},
-		"zeroed":           {wal, func(string) []byte { return make([]byte, 32<<10) }},
-		"old copy":         {wal, old.ReadFile},
-		"of another run":   {wal, other.ReadFile},
-		"missing manifest": {[]string{"partitions/0/manifest"}, nil},
-		"old manifest":     {[]string{"partitions/2/manifest"}, old.ReadFile},
-		"missing segment":  {[]string{segmentOf(1)}, nil},
+		"missing":           {wal, nil},
+		"one is missing":    {wal[:1], nil},
+		"emptied":           {wal, func(string) []byte { return nil }},
+		"zeroed":            {wal, func(string) []byte { return make([]byte, 32<<10) }},
+		"old copy":          {wal, old.ReadFile},
+		"of another run":    {wal, other.ReadFile},
+		"copy of this lap":  {wal, sameLap.ReadFile},
+		"with its note":     {append(wal, storage.WALNote), other.ReadFile},
+		"cut after a write": {wal[:1], func(name string) []byte { return n.fs.ReadFile(name)[:8192] }},
+		"cut in a write":    {wal[:1], func(name string) []byte { return n.fs.ReadFile(name)[:9000] }},
+		"missing manifest":  {[]string{"partitions/0/manifest"}, nil},
+		"old manifest":      {[]string{"partitions/2/manifest"}, old.ReadFile},
+		"missing segment":   {[]string{segmentOf(1)}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			image := n.fs.Image(1)
@@ -187,11 +192,16 @@ func TestWALRefusesLostFiles(t *testing.T) {
 				}
 			}
 			_, err := replay(image)
-			if refusal, ok := errors.AsType[*storage.WALError](err); !ok || !slices.Contains(tc.files, refusal.Path) || image.Steps() > 0 {
+			refusal, ok := errors.AsType[*storage.WALError](err)
+			if !ok || !slices.Contains(tc.files, refusal.Path) || image.Steps() > 0 {
 				t.Fatalf("after %d changes: %v", image.Steps(), err)
 			}
-			image.Delete(storage.WALNote) // as the error advises
-			_, err = replay(image)
+			image.Delete(storage.WALNote)
+			if _, err = replay(image); refusal.Remove == "" { // the records wait for their log
+				image.WriteFile(tc.files[0], n.fs.ReadFile(tc.files[0]))
+				n.restart(t, image)
+				return
+			}
 			if noError(t, err); tc.files[0] == wal[0] {
 				after, err := openLogs(image, 4, 0)
 				if noError(t, err); !slices.Equal(after.torn, n.all()) {
@@ -201,14 +211,30 @@ func TestWALRefusesLostFiles(t *testing.T) {
 		})
 	}
 	for _, name := range []string{"mark", storage.WALNote} { // each has the id
-		n.restart(t, changed(n.fs, name, func(b []byte) []byte { return b[1:] }))
+		n.restart(t, changed(n.fs, name, func([]byte) []byte { return nil }))
 	}
+}
+
+// An unreadable block that has no records costs none, even if the operator accepts a loss.
+func TestWALUnreadable(t *testing.T) {
+	n := busyWAL(t)
+	n.fs.ReadFault = func(name string, pos int64, size int) error {
+		if name == "wal/1" && pos+int64(size) > 28<<10 {
+			return syscall.EIO
+		}
+		return nil
+	}
+	if _, err := replay(n.fs); !errors.Is(err, syscall.EIO) {
+		t.Fatal(err)
+	}
+	n.fs.Delete(storage.WALNote)
+	n.restart(t, n.fs)
 }
 
 func TestViewWAL(t *testing.T) {
 	n := busyWAL(t)
 	image := n.fs.Image(0)
-	view, err := storage.ViewWAL(image, markOf(image), image, ".")
+	view, _, err := storage.ViewWAL(image, markOf(image), image, ".")
 	noError(t, err)
 	var logs []*storage.Log
 	for p := range n.logs {

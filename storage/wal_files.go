@@ -43,9 +43,12 @@ func (f *walFile) write(sectors []byte) error {
 	if _, err := f.file.WriteVAt([][]byte{sectors}, f.end); err != nil {
 		return err
 	}
+	if err := f.file.Sync(); err != nil {
+		return err
+	}
 	f.end += int64(len(sectors))
 	f.used = max(f.used, f.end)
-	return f.file.Sync()
+	return nil
 }
 
 // begin begins a lap. A replay then ignores the records that the file has.
@@ -133,7 +136,7 @@ func (w *WAL) start() (err error) {
 	if w.note, err = fsys.Create(WALNote); err != nil {
 		return err
 	}
-	if err := errors.Join(w.noteLap(w.older.lap), w.note.Sync(), fsys.SyncDir(".")); err != nil {
+	if err := errors.Join(w.noteEnd(), w.note.Sync(), fsys.SyncDir(".")); err != nil {
 		return err
 	}
 	if err := w.cfg.Mark(w.id); err != nil {
@@ -144,10 +147,31 @@ func (w *WAL) start() (err error) {
 	return nil
 }
 
-// noteLap needs no sync: with an older note, a replay only notices less.
-func (w *WAL) noteLap(lap uint64) error {
-	_, err := w.note.WriteAt(encodeWALNote(w.id, lap), 0)
+// noteEnd notes how far the earlier of the two laps is durable. The note needs no sync: with an older one, a replay
+// only notices less. The caller holds checkpointing.
+func (w *WAL) noteEnd() error {
+	w.writing.Lock()
+	f := w.active
+	if w.older.lap < f.lap {
+		f = w.older
+	}
+	note := walNote{w.id, f.lap, uint32(f.end / walBlock)}
+	w.writing.Unlock()
+	_, err := w.note.WriteAt(note.encode(), 0)
 	return err
+}
+
+// Missing returns the name of a file that was deleted while the WAL runs, or "". Close then still saves all records.
+func (w *WAL) Missing() string {
+	if !w.running() {
+		return ""
+	}
+	for _, name := range []string{walName(0), walName(1)} {
+		if _, err := w.cfg.FS.Size(name); isMissing(err) {
+			return name
+		}
+	}
+	return ""
 }
 
 // Close writes all records to their segments, and removes the files and the mark. After a failure they stay.
@@ -185,7 +209,7 @@ func (w *WAL) closeFiles() {
 func removeWAL(fsys FS, mark func(uint32) error) error {
 	note, err := fsys.Open(WALNote)
 	if err == nil {
-		_, err = note.WriteAt(encodeWALNote(0, 0), 0)
+		_, err = note.WriteAt(walNote{}.encode(), 0)
 		err = errors.Join(err, note.Sync(), note.Close())
 	}
 	if err != nil && !isMissing(err) {

@@ -10,8 +10,8 @@ import (
 // The files of a WAL, below the root of the FS:
 //
 //	wal/0, wal/1     take turns. Each turn is a lap, and lap n is in file n%2
-//	checkpoint.seen  Envelope | ID u32 | Lap u64: the newest lap that has a file. It reveals an old copy of the WAL.
-//	                 ID is 0 while the WAL is being removed
+//	checkpoint.seen  Envelope | ID u32 | Lap u64 | Blocks u32, which reveals an old copy of the WAL. Lap has at least that
+//	                 many blocks, and the next lap has begun. ID is 0 while the WAL is being removed
 //
 // Every sector of a file has a checksum, even an unused one. So a sector that a crash has left out of a write is valid
 // and of an earlier lap, and any other bad sector is corrupt:
@@ -46,7 +46,7 @@ const (
 	sectorContent = sectorBytes - sectorHead
 	blockSectors  = walBlock / sectorBytes
 	walItemBytes  = 32
-	walNoteBytes  = envelopeBytes + 4 + 8
+	walNoteBytes  = envelopeBytes + 4 + 8 + 4
 	firstLap      = 2
 	maxWALBytes   = 128 << 20 // of one file; blocks have 16-bit numbers
 )
@@ -150,11 +150,12 @@ func decodeSectors(b []byte, seed uint32) *walImage {
 func (im *walImage) current(t sectorTag) bool { return t.valid && t.lap == im.lap }
 func (im *walImage) earlier(t sectorTag) bool { return t.valid && t.lap < im.lap }
 
-// readable reports whether the blocks [from, to) have a valid sector.
-func (im *walImage) readable(from, to int) bool {
-	tags := im.tags[min(from*blockSectors, len(im.tags)):min(to*blockSectors, len(im.tags))]
-	return slices.ContainsFunc(tags, func(t sectorTag) bool { return t.valid })
+// has reports whether the block has a sector for which is holds.
+func (im *walImage) has(block int, is func(sectorTag) bool) bool {
+	return slices.ContainsFunc(im.tags[min(block*blockSectors, len(im.tags)):min((block+1)*blockSectors, len(im.tags))], is)
 }
+
+func (t sectorTag) isValid() bool { return t.valid }
 
 // under returns the tags of the sectors that have the content [from, to).
 func (im *walImage) under(from, to int) []sectorTag {
@@ -186,7 +187,7 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 		records, ok := im.decodeWrite(from, to, torn)
 		all, complete = append(all, records...), complete && (ok || torn)
 	}
-	return all, complete && im.readable(next, next+1)
+	return all, complete && im.has(next, sectorTag.isValid)
 }
 
 // decodeWrite decodes the write with the content [from, to). It fails if both copies of the items are bad.
@@ -216,15 +217,23 @@ func (im *walImage) decodeWrite(from, to int, torn bool) (records []walRecord, o
 	return records, true
 }
 
-func encodeWALNote(id uint32, lap uint64) []byte {
-	b := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(make([]byte, envelopeBytes), id), lap)
+// walNote is the content of WALNote.
+type walNote struct {
+	ID     uint32
+	Lap    uint64
+	Blocks uint32
+}
+
+func (n walNote) encode() []byte {
+	b, _ := binary.Append(make([]byte, envelopeBytes), binary.LittleEndian, n) // the size is fixed
 	sealEnvelope(b, magicWAL)
 	return b
 }
 
-func decodeWALNote(b []byte) (id uint32, lap uint64, ok bool) {
+func decodeWALNote(b []byte) (n walNote, ok bool) {
 	if len(b) != walNoteBytes || openEnvelope(b, magicWAL, WALNote) != nil {
-		return 0, 0, false
+		return n, false
 	}
-	return binary.LittleEndian.Uint32(b[envelopeBytes:]), binary.LittleEndian.Uint64(b[envelopeBytes+4:]), true
+	_, err := binary.Decode(b[envelopeBytes:], binary.LittleEndian, &n)
+	return n, err == nil
 }

@@ -30,7 +30,7 @@ func TestWALFormat(t *testing.T) {
 	if got := fmt.Sprintf("%x", b[walBlock+4:][:len(start)/2]); got != start {
 		t.Errorf("the write begins with %s", got)
 	}
-	if got := crc32.ChecksumIEEE(append(encodeWALNote(5, 3), b...)); got != 0x3542a7b1 {
+	if got := crc32.ChecksumIEEE(append(walNote{5, 3, 1}.encode(), b...)); got != 0x32133036 {
 		t.Errorf("the files have the checksum %#x", got)
 	}
 	if got, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(got, sampleRecords) {

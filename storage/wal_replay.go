@@ -1,13 +1,16 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 )
 
 // replayParallel is how many logs a replay works on at a time.
@@ -27,11 +30,12 @@ type Replayed struct {
 type WALError struct {
 	Path string
 	Err  error
+	// Remove is the file without which a replay continues, and loses records; "" if there is none.
+	Remove string
 }
 
 func (e *WALError) Error() string {
-	return fmt.Sprintf("storage: the write-ahead log cannot be replayed: %s: %v. Put the newest files back, or replace the node. "+
-		"To continue without the last records, remove %s", e.Path, e.Err, WALNote)
+	return fmt.Sprintf("storage: the write-ahead log cannot be replayed: %s: %v", e.Path, e.Err)
 }
 
 func (e *WALError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
@@ -97,16 +101,19 @@ func (p patch) apply(fsys FS, name string) error {
 
 // planReplay changes nothing.
 func planReplay(fsys FS, id uint32) (*replay, error) {
-	note, err := readFile(fsys, WALNote, walBlock)
+	b, err := readFile(fsys, WALNote, walBlock)
 	r := &replay{fs: fsys, strict: !isMissing(err), complete: !isMissing(err), patches: make(map[string]patch)}
-	noted, newest, ok := decodeWALNote(note)
-	if ok {
-		id = noted
+	note, ok := decodeWALNote(b)
+	switch {
+	case !ok:
+		note = walNote{id, firstLap, 1}
+	case id != 0 && note.ID != 0 && note.ID != id:
+		return nil, lostFile(WALNote, errors.New("it and the node's identity file are from different runs"), WALNote)
 	}
-	if id == 0 {
+	if note.ID == 0 {
 		return r, nil
 	}
-	logs, err := r.readRecords(id, max(newest, firstLap+1))
+	logs, err := r.readRecords(note)
 	if err != nil {
 		return nil, err
 	}
@@ -123,26 +130,29 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 	}
 	return r, inParallel(slices.Sorted(maps.Keys(logs)), replayParallel, func(partition uint64) error {
 		err := r.planLog(PartitionDir(partition), logs[partition])
-		if _, lost := errors.AsType[*WALError](err); lost && (!r.strict || len(logs[partition]) == 0) {
+		if _, lost := errors.AsType[*WALError](err); lost && len(logs[partition]) == 0 {
 			return nil // Open reports it
 		}
 		return err
 	})
 }
 
-// readRecords returns the records of each partition, in order. The files have at least the laps up to newest.
-func (r *replay) readRecords(id uint32, newest uint64) (map[uint64][]walRecord, error) {
+// readRecords returns the records of each partition, in order.
+func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 	var images []*walImage
-	for _, lap := range []uint64{newest - 1, newest} {
-		im, err := readImage(r.fs, id, lap)
-		switch {
-		case err == nil:
-			images = append(images, im)
-		case r.strict:
-			return nil, lostFile(walName(lap), err)
+	for _, least := range []walNote{note, {note.ID, note.Lap + 1, 1}} {
+		name := walName(least.Lap)
+		b, err := r.readFile(name)
+		if err != nil && !isMissing(err) && !errors.Is(err, syscall.EIO) {
+			return nil, err
 		}
+		im := decodeSectors(b, walSeed(least.ID, least.Lap))
+		if err = cmp.Or(err, im.reaches(least)); err != nil && r.strict {
+			return nil, lostFile(name, err, WALNote)
+		}
+		images = append(images, im)
 	}
-	if len(images) == 2 && images[0].lap > images[1].lap {
+	if images[0].lap > images[1].lap {
 		slices.Reverse(images)
 	}
 	logs := make(map[uint64][]walRecord)
@@ -156,28 +166,43 @@ func (r *replay) readRecords(id uint32, newest uint64) (map[uint64][]walRecord, 
 	return logs, nil
 }
 
-// readImage reads the file that has this lap or a later one.
-func readImage(fsys FS, id uint32, lap uint64) (*walImage, error) {
-	b, err := readFile(fsys, walName(lap), maxWALBytes)
+// readFile reads a file of the WAL. Unless the replay is strict, a block that the disk cannot read counts as corrupt.
+func (r *replay) readFile(name string) ([]byte, error) {
+	f, err := r.fs.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	im := decodeSectors(b, walSeed(id, lap))
-	switch {
-	case !im.readable(0, len(im.tags)):
-		return nil, errors.New("it is empty, or from another run of the node")
-	case im.lap < lap && im.readable(0, 1):
-		return nil, errOldCopy
+	defer f.Close()
+	size, err := f.Size()
+	if err != nil {
+		return nil, err
 	}
-	im.lap = max(im.lap, lap)
-	return im, nil
+	scan := scanner{file: f, end: min(size, maxWALBytes), lenient: !r.strict}
+	return scan.bytes(0, size)
 }
 
-func lostFile(name string, err error) error {
+// reaches returns an error unless the file is all there, and has what a note says or something newer. Corruption may hide
+// the lap, so it raises that to the one of the note.
+func (im *walImage) reaches(note walNote) error {
+	im.lap = max(im.lap, note.Lap)
+	switch last := int(note.Blocks) - 1; {
+	case !slices.ContainsFunc(im.tags, sectorTag.isValid):
+		return errors.New("it is empty, or from another run of the node")
+	case im.current(im.tags[len(im.tags)-1]):
+		return errors.New("it is truncated")
+	case im.lap == note.Lap && last >= 0 && im.has(last, im.earlier) && !im.has(last, im.current):
+		return errOldCopy
+	}
+	return nil
+}
+
+func lostFile(name string, err error, remove string) error {
 	if isMissing(err) {
 		err = errMissing
+	} else if errors.Is(err, fs.ErrPermission) {
+		return err
 	}
-	return &WALError{Path: name, Err: err}
+	return &WALError{Path: name, Err: err, Remove: remove}
 }
 
 // planLog finds the patch for a log. Only its active segment can need one, and only after the end that the manifest
@@ -185,11 +210,11 @@ func lostFile(name string, err error) error {
 func (r *replay) planLog(dir string, records []walRecord) error {
 	m, err := readManifest(r.fs, dir)
 	if err != nil {
-		return lostFile(join(dir, manifestName), err)
+		return lostFile(join(dir, manifestName), err, "")
 	}
 	old := len(records) > 0 && records[len(records)-1].segment >= m.nextFile
 	if old && r.strict {
-		return lostFile(join(dir, manifestName), errOldCopy)
+		return lostFile(join(dir, manifestName), errOldCopy, WALNote)
 	}
 	if len(m.segments) == 0 || m.segments[len(m.segments)-1].sealed {
 		return nil
@@ -207,7 +232,7 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 		return nil
 	}
 	if s.file, err = r.fs.Open(s.name()); err != nil {
-		return lostFile(s.name(), err)
+		return lostFile(s.name(), err, "")
 	}
 	defer s.file.Close()
 	p, err := s.patchWith(records, flushed, doubt)

@@ -4,12 +4,12 @@ import "path"
 
 // ViewWAL returns logs as ReplayWAL would leave it, for Inspect. It changes nothing on disk. data is the file system of
 // the WAL, and logs has its root in the directory dir of that. id and the errors are those of ReplayWAL.
-func ViewWAL(data FS, id uint32, logs FS, dir string) (FS, error) {
+func ViewWAL(data FS, id uint32, logs FS, dir string) (FS, Replayed, error) {
 	r, err := planReplay(data, id)
 	if err != nil {
-		return nil, err
+		return nil, Replayed{}, err
 	}
-	return inspectFS{patchedFS{logs, dir, r.patches}}, nil
+	return inspectFS{patchedFS{logs, dir, r.patches}}, r.found, nil
 }
 
 type patchedFS struct {

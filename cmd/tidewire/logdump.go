@@ -110,6 +110,8 @@ func (d *dump) run(dir string) error {
 	switch {
 	case err != nil:
 		return err
+	case set.WALError != nil:
+		return &problem.Error{ID: explain.DataDirDamaged, What: "the dump may be incomplete", Err: set.WALError, Code: problem.ExitError}
 	case d.damaged:
 		return problem.Silent(problem.ExitError)
 	case d.seek && !d.found:

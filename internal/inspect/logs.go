@@ -31,6 +31,8 @@ type Logs struct {
 
 	whole     bool       // base is a node's data directory
 	inventory *inventory // of a whole data directory; otherwise nil
+
+	WALError error // why records of the write-ahead log may be missing
 }
 
 // Open finds the logs below dir, unless a node runs on them.

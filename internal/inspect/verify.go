@@ -61,6 +61,9 @@ const VerifyPasses = 2
 
 // Verify checks one log after the other, and calls done with the report of each. It keeps read up to date.
 func (s *Logs) Verify(read *Progress, done func(*Report)) error {
+	if s.WALError != nil {
+		done(&Report{Log: "wal", State: "damaged", Error: s.WALError.Error()})
+	}
 	return s.Each(func(dir string, l *storage.Log, err error) error {
 		r := &Report{Log: s.Name(dir), Stray: s.Stray(dir) && !errors.Is(err, storage.ErrRemoved)}
 		if r.Owner = s.Owner(dir); r.Owner != nil {

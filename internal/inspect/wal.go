@@ -3,12 +3,11 @@ package inspect
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -38,13 +37,18 @@ func (s *Logs) addWAL() error {
 	if b, err := os.ReadFile(filepath.Join(data, "node.json")); err == nil {
 		_ = json.Unmarshal(b, &identity) // the WAL has a second copy of its id
 	}
-	view, err := storage.ViewWAL(files, identity.WAL, s.fs.FS, dir)
-	switch {
-	case errors.Is(err, fs.ErrPermission):
-		return cannotLook(data, fs.ErrPermission)
-	case err != nil:
-		return &problem.Error{ID: explain.DataDirDamaged, What: "the logs in " + data + " are incomplete", Err: err, Code: problem.ExitDataDir}
+	view, found, err := storage.ViewWAL(files, identity.WAL, s.fs.FS, dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return cannotLook(data, err)
 	}
-	s.fs.FS = view
+	if s.WALError = err; err == nil {
+		s.fs.FS = view
+	}
+	if found.Corrupt {
+		s.WALError = errors.New("the write-ahead log is corrupt, or " + storage.WALNote + " is missing")
+	}
+	if s.WALError != nil {
+		s.WALError = fmt.Errorf("%w, so the logs may lack their last records", s.WALError)
+	}
 	return nil
 }

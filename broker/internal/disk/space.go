@@ -244,7 +244,7 @@ func (dk *Disk) sameDisk() error {
 	if sys.ReadOnly(dk.Data.Dir) {
 		return fmt.Errorf("%w: %s", base.ErrReadOnly, dk.Data.Dir)
 	}
-	return nil
+	return dk.sameWAL()
 }
 
 // lookAtDisk decides whether the node takes publishes.

@@ -46,7 +46,7 @@ func TestReserveHalfMade(t *testing.T) {
 		n := StartNode(t, dir)
 		Eventually(t, "the reserve is whole", func() bool {
 			size, _ := n.Disk.Data.Fs.Size(disk.ReserveFile)
-			return size == min(disk.ReserveBytes, n.Disk.State().Floor/2)
+			return size == min(disk.ReserveBytes, n.Disk.State().Floor/2)+n.Disk.WAL.Stats().Bytes
 		})
 		StopNode(t, n)
 	}

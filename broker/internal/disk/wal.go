@@ -2,11 +2,15 @@ package disk
 
 import (
 	"errors"
+	"fmt"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -32,7 +36,36 @@ func (d *Dir) markWAL(wal uint32) error {
 
 // ReplayWAL is storage.ReplayWAL for this directory.
 func (d *Dir) ReplayWAL(id uint32) (storage.Replayed, error) {
-	return storage.ReplayWAL(d.Fs, id, d.markWAL)
+	found, err := storage.ReplayWAL(d.Fs, id, d.markWAL)
+	if errors.Is(err, syscall.ENOSPC) && d.Fs.Remove(reserveFile) == nil && d.Fs.SyncDir(".") == nil {
+		found, err = storage.ReplayWAL(d.Fs, id, d.markWAL)
+	}
+	return found, d.AdviseOnWAL(err)
+}
+
+// AdviseOnWAL adds what an operator can do to a *storage.WALError. It returns other errors as they are.
+func (d *Dir) AdviseOnWAL(err error) error {
+	lost, ok := errors.AsType[*storage.WALError](err)
+	if !ok || errors.Is(err, storage.ErrVersion) {
+		return err
+	}
+	reason := fmt.Sprintf("its write-ahead log cannot be replayed: %s: %v. Put the newest files back, or replace the node", lost.Path, lost.Err)
+	if lost.Remove != "" {
+		reason += ". To continue without the last acknowledged records, remove " + lost.Remove
+	}
+	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
+}
+
+// sameWAL returns an error if a file of the WAL was deleted. It first saves the records, which a crash would lose.
+func (dk *Disk) sameWAL() error {
+	name := dk.WAL.Missing()
+	if name == "" {
+		return nil
+	}
+	if err := dk.WAL.Close(); err != nil {
+		return fmt.Errorf("%w: %s was deleted: %w", base.ErrDataDirLost, dk.Data.Path(name), err)
+	}
+	return fmt.Errorf("%w: %s was deleted; the node has saved its records, so start it again", base.ErrDataDirLost, dk.Data.Path(name))
 }
 
 // newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small part
@@ -53,7 +86,7 @@ func (dk *Disk) replayWAL() error {
 	began := time.Now()
 	found, err := dk.Data.ReplayWAL(dk.Identity.WAL)
 	if found.Corrupt {
-		dk.Log.Error("the write-ahead log was corrupt or lost. Replicas get what they lack from other nodes; " +
+		dk.Log.Error("the write-ahead log was corrupt, or one of its files was missing. Replicas get what they lack from other nodes; " +
 			"a partition with one replica may have lost its last records. Check the disk")
 	}
 	if found.Logs > 0 {

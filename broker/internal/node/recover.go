@@ -116,9 +116,9 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node"}
 	}
-	logs, err := storage.ViewWAL(d.Fs, id.WAL, d.Fs, ".")
+	logs, _, err := storage.ViewWAL(d.Fs, id.WAL, d.Fs, ".")
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, d.AdviseOnWAL(err)
 	}
 	plan = &Recovery{Cluster: id.ClusterHex, Node: id.Node, Dropped: dropped}
 	for _, node := range slices.Sorted(maps.Keys(state.Nodes)) {

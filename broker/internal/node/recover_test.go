@@ -99,6 +99,18 @@ func TestOfflineCommandsReadTheWAL(t *testing.T) {
 	for _, dir := range []string{".", "partitions", storage.PartitionDir(st.Partitions[0].Group)} {
 		hasRecord(dir)
 	}
+	check(os.Remove(filepath.Join(crashed, storage.WALNote)))
+	logs, err := inspect.Open(crashed)
+	check(err)
+	var damaged []string
+	check(logs.Verify(logs.Progress(inspect.VerifyPasses), func(r *inspect.Report) {
+		if r.State != "ok" {
+			damaged = append(damaged, r.Log)
+		}
+	}))
+	if logs.Close(); !slices.Equal(damaged, []string{"wal"}) {
+		t.Errorf("without the note of the WAL, verify reports %v", damaged)
+	}
 	check(node.Recover(t.Context(), crashed, func(r *node.Recovery) error {
 		if r.Partitions[0].End != 1 {
 			t.Errorf("the preview is %+v", r.Partitions)

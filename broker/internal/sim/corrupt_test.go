@@ -151,7 +151,7 @@ func (w *world) leadersCatalog() *cluster.State {
 // hasSynced reports whether the machine has a good copy of an entry that survives a power cut.
 func (m *machine) hasSynced(f frame) bool {
 	image := m.disk.Files().Image(0)
-	logs, err := storage.ViewWAL(image, 0, image, ".")
+	logs, _, err := storage.ViewWAL(image, 0, image, ".")
 	if err != nil {
 		return false
 	}

@@ -181,6 +181,48 @@ func TestFailedCheckpointStopsTheNode(t *testing.T) {
 	check()
 }
 
+// Another program fills the disk while the WAL has more records than the reserve for deletions could take.
+func TestFullDiskWithRecordsInTheWAL(t *testing.T) {
+	for _, crash := range []bool{false, true} {
+		w := newWorld(t)
+		w.configure = func(_ *machine, c *base.Config) { c.SegmentBytes = 0 }
+		w.boot(1)
+		w.create(&adminv1.Stream{Name: "a", Partitions: 10})
+		m := w.machines[0]
+		m.mayExit = func(error) bool { return false }
+		for c := w.connect(); time.Since(w.began) < 4*time.Second || m.node().Disk.WAL.Stats().Buffered < 2*minFree; {
+			w.steady(c, 500, time.Second)
+		}
+		if m.disk.Fill(0); crash {
+			m.disk.Fill(minFree) // the start sees no reason to remove the reserve
+			m.kill()
+			m.start()
+		}
+		w.await("checkpoint", time.Minute, func() error {
+			if n := m.node(); n == nil || n.Disk.WAL.Stats().Buffered > 0 {
+				return errors.New("the records are not in their segments")
+			}
+			return nil
+		})
+		must(m.node().Catalog.PurgeStream(w.ctx, 1, cluster.WithForce()))
+		w.await("purge", time.Minute, w.complete)
+	}
+}
+
+func TestWALDeletedUnderARunningNode(t *testing.T) {
+	w, acked := newCluster(t, 1), ledger{}
+	w.create(&adminv1.Stream{Name: "a"})
+	m, exits := w.machines[0], 0
+	m.mayExit = func(err error) bool { exits++; return errors.Is(err, base.ErrDataDirLost) }
+	for _, name := range walFiles {
+		m.disk.Files().Delete(name)
+	}
+	w.publishMore(w.connect(), "a", 1500, acked)
+	if w.recoversWith(acked); exits != 1 {
+		t.Errorf("the node has exited %d times", exits)
+	}
+}
+
 // Builds without a WAL read only format 1 of the identity.
 func TestWALKeepsOlderBuildsOut(t *testing.T) {
 	w, acked := newWorld(t), ledger{}

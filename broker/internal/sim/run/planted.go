@@ -23,9 +23,11 @@ var planted = []struct {
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
 var plantedEdits = []edit{
 	{file: "storage/planted.go", new: "package storage\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
-	// Only records lack the sync. A node refuses to start with a WAL that has not begun, which is too easy to find.
-	{file: "storage/wal_files.go", old: "\n\treturn f.file.Sync()",
-		new: "\n" + `if Planted == "no-fsync" && f.end > walBlock { return nil }; return f.file.Sync()`},
+	// Only records lack the sync. A node refuses to start with a WAL that lacks what its note has, which is too easy to find.
+	{file: "storage/wal_files.go", old: "\n\tif err := f.file.Sync();",
+		new: "\n" + `if Planted == "no-fsync" && f.end > 0 {} else if err := f.file.Sync();`},
+	{file: "storage/wal_files.go", old: "\t_, err := w.note.WriteAt(",
+		new: `if Planted == "no-fsync" { note.Blocks = 1 }; _, err := w.note.WriteAt(`},
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
