@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // WAL is a write-ahead log that the logs of a node share, so that their small appends need one sync together.
@@ -129,7 +130,8 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	}
 	size := writeBytes(b.records)
 	if !w.active.fits(size) {
-		w.active.filled = true
+		w.active.refused = max(w.active.refused, size)
+		w.active.filledIn = cmp.Or(w.active.filledIn, time.Since(w.active.began), 1)
 		w.switchLocked()
 		signal(w.wake)
 	}
@@ -148,6 +150,7 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	}
 	w.syncs.Add(1)
 	if len(f.segments) == 0 {
+		f.began = time.Now()
 		signal(w.wake)
 	}
 	for _, s := range b.segments {

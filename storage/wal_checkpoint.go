@@ -128,10 +128,7 @@ func (w *WAL) flush(segments []*segment) error {
 
 // prepare makes a file whose records are in the segments ready for its next lap.
 func (w *WAL) prepare(f *walFile, erase bool) error {
-	size := f.size
-	if f.filled { // more room would save no syncs, because the buffers are limited too
-		size = min(walGrowth*f.size, int64(len(f.segments))*mostBuffered)
-	}
+	size := f.nextSize()
 	if err := f.begin(f.lap + 2); err != nil {
 		return err
 	}

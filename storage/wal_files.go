@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"syscall"
+	"time"
 )
 
 const (
@@ -12,6 +13,8 @@ const (
 	walStep = 1 << 20
 	// walGrowth is the largest factor by which a file grows after a lap has filled it.
 	walGrowth = 8
+	// lapPerLog is how long a lap should last for each log that writes. Checkpoints then need 100 syncs a second.
+	lapPerLog = 10 * time.Millisecond
 )
 
 // Space manages the free space of a file system.
@@ -29,13 +32,25 @@ type walFile struct {
 	seed     uint32
 	size     int64
 	lap      uint64
-	end      int64      // of this lap
-	used     int64      // the end of the longest lap since the file was erased
-	filled   bool       // a write of this lap did not fit
-	segments []*segment // with records in this lap
+	end      int64         // of this lap
+	used     int64         // the end of the longest lap since the file was erased
+	refused  int64         // the largest write that did not fit
+	began    time.Time     // the first write of this lap
+	filledIn time.Duration // from then until a write did not fit; 0 if all did
+	segments []*segment    // with records in this lap
 }
 
 func (f *walFile) fits(size int64) bool { return f.end+size < f.size }
+
+// nextSize returns the size for the next lap. Growing delays other syncs, so a file gets only what its load needs.
+func (f *walFile) nextSize() int64 {
+	if f.filledIn == 0 {
+		return f.size
+	}
+	logs := int64(len(f.segments))
+	factor := min(float64(logs)*float64(lapPerLog)/float64(f.filledIn), walGrowth)
+	return max(f.size, roundUp(max(min(int64(factor*float64(f.size)), logs*mostBuffered), 2*f.refused), walStep))
+}
 
 // write durably adds sectors to the lap.
 func (f *walFile) write(sectors []byte) error {
@@ -53,7 +68,7 @@ func (f *walFile) write(sectors []byte) error {
 
 // begin begins a lap. A replay then ignores the records that the file has.
 func (f *walFile) begin(lap uint64) error {
-	f.lap, f.end, f.segments, f.filled = lap, 0, nil, false
+	f.lap, f.end, f.segments, f.filledIn = lap, 0, nil, 0
 	return f.write(make([]byte, walBlock))
 }
 

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"reflect"
 	"testing"
+	"time"
 )
 
 var sampleRecords = []walRecord{
@@ -35,6 +36,26 @@ func TestWALFormat(t *testing.T) {
 	}
 	if got, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(got, sampleRecords) {
 		t.Errorf("decoded %+v, complete: %v", got, complete)
+	}
+}
+
+func TestWALNextSize(t *testing.T) {
+	for name, tc := range map[string]struct {
+		logs             int
+		filledIn         time.Duration
+		refusedMiB, want int64
+	}{
+		"not full":               {1000, 0, 0, 2},
+		"one log":                {1, time.Millisecond, 0, 2},
+		"slowly":                 {100, 2 * time.Second, 0, 2},
+		"quickly":                {100, time.Second / 4, 0, 8},
+		"at once":                {100, 1, 0, 16},
+		"a burst that is larger": {0, time.Hour, 3, 6},
+	} {
+		f := walFile{size: 2 << 20, segments: make([]*segment, tc.logs), filledIn: tc.filledIn, refused: tc.refusedMiB << 20}
+		if got := f.nextSize(); got != tc.want<<20 {
+			t.Errorf("%s: %d bytes, want %d MiB", name, got, tc.want)
+		}
 	}
 }
 

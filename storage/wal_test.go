@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/tidewire/tidewire/storage"
 	"github.com/tidewire/tidewire/storage/crashfs"
@@ -211,7 +212,9 @@ func TestWALOverflows(t *testing.T) {
 	}
 }
 
-func TestWALGrowsUnderLoad(t *testing.T) {
+func TestWALGrowsUnderLoad(t *testing.T) { synctest.Test(t, testWALGrows) } // a lap takes no time there
+
+func testWALGrows(t *testing.T) {
 	for fault, want := range map[error]int64{nil: 3 << 20, syscall.ENOSPC: 2 << 20} {
 		n := newWALNode(t, 4, 2<<20)
 		for range 6 {
