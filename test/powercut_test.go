@@ -15,7 +15,20 @@ import (
 
 // TestPowerCut cuts the power of a node's disk again and again, under load. After each cut it reads everything back. A file system has
 // several cuts.
-func TestPowerCut(t *testing.T) {
+func TestPowerCut(t *testing.T) { powerCuts(t, powerLoad{"power cuts under load", 3, 256 << 10}) }
+
+// TestPowerCutManyPartitions does the same with small writes, which share the write-ahead log.
+func TestPowerCutManyPartitions(t *testing.T) {
+	powerCuts(t, powerLoad{"power cuts with 100 partitions", 100, 16 << 10})
+}
+
+type powerLoad struct {
+	name       string
+	partitions uint32
+	inFlight   int // bytes of each producer
+}
+
+func powerCuts(t *testing.T, load powerLoad) {
 	t.Parallel()
 	cuts := harness.Count(t, "TIDEWIRE_POWER_CUTS", 15)
 	const perImage = 5
@@ -25,23 +38,23 @@ func TestPowerCut(t *testing.T) {
 		for done := 0; done < cuts; done += perImage {
 			t.Run(fmt.Sprintf("from cut %d", done+1), func(t *testing.T) {
 				t.Parallel()
-				a, d := cutImage(t, rand.New(rand.NewPCG(seed, 1<<32+uint64(done))), min(perImage, cuts-done))
+				a, d := cutImage(t, load, rand.New(rand.NewPCG(seed, 1<<32+uint64(done))), min(perImage, cuts-done))
 				acked.Add(int64(a))
 				deleted.Add(int64(d))
 			})
 		}
 	})
 	if !t.Failed() {
-		harness.Report(t, "power cuts under load", "%d cuts, %d records acknowledged, 0 lost (retention deleted %d)", cuts, acked.Load(), deleted.Load())
+		harness.Report(t, load.name, "%d cuts, %d records acknowledged, 0 lost (retention deleted %d)", cuts, acked.Load(), deleted.Load())
 	}
 }
 
-// cutImage cuts the power of one file system n times. One stream keeps everything. Another keeps little, so the node reuses its segment
+// cutImage cuts the power of one file system n times. One stream keeps everything. The other keeps little, so the node reuses its segment
 // files: frames that an earlier segment left in such a file must never count as new ones.
-func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, deleted int) {
+func cutImage(t *testing.T, load powerLoad, rng *rand.Rand, n int) (acked, deleted int) {
 	volume := harness.NewVolume(t, 1<<30)
 	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(volume.Dir(), "data")})
-	long := harness.NewJournal(rng.Uint64(), "power", 3)
+	long := harness.NewJournal(rng.Uint64(), "power", load.partitions)
 	brief := harness.NewJournal(rng.Uint64(), "brief", 2)
 	brief.MaxBytes = 256 << 10
 	journals := []*harness.Journal{long, brief}
@@ -49,13 +62,9 @@ func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, deleted int) {
 	for _, j := range journals {
 		j.NewStream(t, s.Address())
 		for _, records := range []int{1, 64} {
-			producers = append(producers, harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: records, InFlight: 256 << 10}))
+			producers = append(producers, harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: records, InFlight: load.inFlight}))
 		}
 	}
-	wide := harness.NewJournal(rng.Uint64(), "wide", 100) // its writes are small, and share the write-ahead log
-	wide.NewStream(t, s.Address())
-	journals = append(journals, wide)
-	producers = append(producers, harness.StartProducer(t, wide, s.Address(), harness.ProducerConfig{BatchRecords: 1, InFlight: 64 << 10}))
 	var streams []string // created right before a cut
 	for i := range n {
 		await(t, long, s, rng.Int64N(1<<rng.Uint64N(14))) // up to 8,191, but often only a few
