@@ -215,6 +215,16 @@ func TestWALRefusesLostFiles(t *testing.T) {
 	}
 }
 
+// After an erasure, only the first block has the new lap, and the note may still describe the old one.
+func TestErasedWALIsNoOldCopy(t *testing.T) {
+	n := busyWAL(t)
+	noError(t, n.wal.FreeOlder())
+	note := n.fs.ReadFile(storage.WALNote)
+	noError(t, n.wal.Erase())
+	n.fs.WriteFile(storage.WALNote, note)
+	n.restart(t, changed(n.fs, "wal/1", func(b []byte) []byte { clear(b[:4096]); return b }))
+}
+
 // An unreadable block that has no records costs none, even if the operator accepts a loss.
 func TestWALUnreadable(t *testing.T) {
 	n := busyWAL(t)

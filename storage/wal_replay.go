@@ -190,6 +190,7 @@ func (im *walImage) reaches(note walNote) error {
 		return errors.New("it is empty, or from another run of the node")
 	case im.current(im.tags[len(im.tags)-1]):
 		return errors.New("it is truncated")
+	case !im.has(0, sectorTag.isValid): // it may have begun a later lap
 	case im.lap == note.Lap && last >= 0 && im.has(last, im.earlier) && !im.has(last, im.current):
 		return errOldCopy
 	}
