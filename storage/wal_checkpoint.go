@@ -13,6 +13,8 @@ const (
 	// A lap ends when its file is full, after walIdle without a write, or after longestLap.
 	walIdle    = 250 * time.Millisecond
 	longestLap = 30 * time.Second
+	// eraseEvery bounds how long the files have copies of records that have expired. Short laps never overwrite them.
+	eraseEvery = 10 * time.Minute
 
 	// filesPerFlusher is for how many segments a checkpoint runs one sync at a time, up to mostFlushers. Acks queue behind
 	// these syncs at the disk.
@@ -23,6 +25,8 @@ const (
 // run makes checkpoints until Close.
 func (w *WAL) run() {
 	defer close(w.done)
+	erase := time.NewTicker(eraseEvery)
+	defer erase.Stop()
 	var tick <-chan time.Time // nil while the WAL is empty
 	for syncs, began := int64(0), time.Now(); w.failed.Load() == nil; syncs = w.syncs.Load() {
 		due := false
@@ -31,6 +35,8 @@ func (w *WAL) run() {
 			return
 		case <-w.wake:
 			began = time.Now()
+		case <-erase.C:
+			_ = w.Erase() // as for the checkpoint below
 		case <-tick:
 			due = w.syncs.Load() == syncs || time.Since(began) >= longestLap
 		}

@@ -57,11 +57,11 @@ func ReplayWAL(fsys FS, id uint32, mark func(uint32) error) (Replayed, error) {
 	err = inParallel(slices.Sorted(maps.Keys(r.patches)), replayParallel, func(name string) error {
 		return r.patches[name].apply(fsys, name)
 	})
-	if err == nil {
-		err = removeWAL(fsys, mark)
-	}
 	if err != nil {
 		return Replayed{}, fmt.Errorf("storage: replay %d bytes of the write-ahead log: %w", r.found.Bytes, err)
+	}
+	if err := removeWAL(fsys, mark); err != nil {
+		return Replayed{}, fmt.Errorf("storage: remove the write-ahead log after its replay: %w", err)
 	}
 	return r.found, nil
 }

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/tidewire/tidewire/storage"
 	"github.com/tidewire/tidewire/storage/crashfs"
@@ -275,6 +276,22 @@ func TestWALErase(t *testing.T) {
 	}
 	n.acked[0] = nil
 	n.restart(t, n.fs.Image(0))
+}
+
+func TestWALErasesItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, err := openLogs(crashfs.New(), 1, 32<<10)
+		noError(t, err)
+		noError(t, n.wal.Start(), n.put(0, 100))
+		defer n.wal.Close()
+		has := func(name string) bool { return bytes.Contains(n.fs.Image(0).ReadFile(name), walText(0, 1)) }
+		if <-time.After(time.Second); !has(segmentOf(0)) || !has("wal/0") { // the clock is virtual
+			t.Error("the idle WAL has made no checkpoint, or never had the record")
+		}
+		if <-time.After(10 * time.Minute); has("wal/0") {
+			t.Error("the WAL still has the record")
+		}
+	})
 }
 
 func TestWALConcurrently(t *testing.T) {

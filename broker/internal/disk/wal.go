@@ -50,6 +50,9 @@ func (d *Dir) AdviseOnWAL(err error) error {
 		return err
 	}
 	reason := fmt.Sprintf("its write-ahead log cannot be replayed: %s: %v. Put the newest files back, or replace the node", lost.Path, lost.Err)
+	if lost.Path == storage.WALNote {
+		reason += `. If only ` + IdentityFile + ` is from a copy, set "wal" to 0 in it, which loses nothing`
+	}
 	if lost.Remove != "" {
 		reason += ". To continue without the last acknowledged records, remove " + lost.Remove
 	}
