@@ -280,13 +280,15 @@ func (s *sender) fill(m *client.Message, i uint64) {
 func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, measure, over bool) {
 	if s.pacer.interval > 0 {
 		began = s.pacer.due(i)
-		s.clock.sleepUntil(ctx, s.timer, began)
 	} else {
 		began = s.clock.now()
 	}
 	measure = began >= int64(s.cfg.Warmup)
 	started := i > 0 || s.pacer.interval > 0 // on a busy machine, a short run can be over before its first record
 	over = s.quota > 0 && measured == s.quota || started && s.cfg.Duration > 0 && began >= int64(s.cfg.Warmup+s.cfg.Duration)
+	if s.pacer.interval > 0 && !over {
+		s.clock.sleepUntil(ctx, s.timer, began)
+	}
 	return began, measure, over || ctx.Err() != nil
 }
 
