@@ -155,8 +155,10 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	create := func(name string) error {
 		empty := config
 		empty.Name, empty.Subjects = name, []string{name}
-		_, err := js.CreateStream(ctx, empty)
-		return err
+		return retryWhileForming(ctx, spec, func() error {
+			_, err := js.CreateStream(ctx, empty)
+			return err
+		})
 	}
 	return errors.Join(createAll(partitionStreams(spec)[1:], create), idleStreams(spec, create))
 }
