@@ -20,8 +20,9 @@ type Fetched struct {
 	StreamID      uint64 // as Record.StreamID, also if there are no records
 }
 
-// Fetch reads records of one partition, by default from the first record. It returns the records that exist, up to
-// MaxBytes. If there are none after MaxWait, the result is empty and there is no error.
+// Fetch reads records of one partition, by default from the first record. It returns one page of at most MaxBytes. A
+// page can also be shorter: more records exist while Next is below HighWatermark. If there are none after MaxWait, the
+// result is empty and there is no error.
 //
 // If no replica has all the records that this client has seen before, Fetch asks the replicas again, up to five
 // times. Then it returns what they have.

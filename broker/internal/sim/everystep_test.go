@@ -111,8 +111,14 @@ func (w *world) storeRecords(replicas uint32) (check func()) {
 		c := w.connect()
 		publish(c)
 		var got []string
-		for _, r := range must(c.Fetch(w.ctx, "a", 0, client.FromOffset(0), client.Linearizable())).Records {
-			got = append(got, string(r.Value))
+		for next, high := uint64(0), uint64(1); next < high; { // a page also ends with its segment
+			page := must(c.Fetch(w.ctx, "a", 0, client.FromOffset(next), client.Linearizable()))
+			for _, r := range page.Records {
+				got = append(got, string(r.Value))
+			}
+			if next, high = page.Next, page.HighWatermark; high != uint64(len(acked)) {
+				w.t.Fatalf("the stream ends at %d after %d acks", high, len(acked))
+			}
 		}
 		if !slices.Equal(got, acked) {
 			w.t.Errorf("the stream has %q, want %q", got, acked)
