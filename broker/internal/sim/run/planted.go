@@ -23,16 +23,13 @@ var planted = []struct {
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
 var plantedEdits = []edit{
 	{file: "storage/planted.go", new: "package storage\nimport \"os\"\nvar Planted = os.Getenv(\"PLANTED\")\n"},
-	// Only records lack their syncs, in segments and in the WAL. A node refuses to start with an empty log, or with a WAL
-	// that lacks what its note has, which is too easy to find.
+	// Only partitions with records lack their syncs, of the WAL and of segments. A node refuses to start with an empty log
+	// or a shorter catalog, which is too easy to find.
+	{file: "storage/planted_sync.go",
+		new: "package storage\n" + `func (l *Log) noSync() bool { return Planted == "no-fsync" && l.cfg.WAL != nil && l.tail.offset > 0 }`},
 	{file: "storage/append.go", old: "if err := l.cfg.Syncs.sync(s.file); err != nil {\n\t\treturn 0,",
-		new: `if Planted == "no-fsync" && l.tail.offset > 0 {} else if err := l.cfg.Syncs.sync(s.file); err != nil {` + "\nreturn 0,"},
-	{file: "storage/wal_buffer.go", old: "b.failed = b.log.cfg.Syncs.sync(s.file)",
-		new: `if Planted != "no-fsync" || b.log.tail.offset == 0 { b.failed = b.log.cfg.Syncs.sync(s.file) }`},
-	{file: "storage/wal_files.go", old: "\n\tif err := f.file.Sync();",
-		new: "\n" + `if Planted == "no-fsync" && f.end > 0 {} else if err := f.file.Sync();`},
-	{file: "storage/wal_files.go", old: "\t_, err := w.note.WriteAt(",
-		new: `if Planted == "no-fsync" { note.Blocks = 1 }; _, err := w.note.WriteAt(`},
+		new: "if l.noSync() {} else if err := l.cfg.Syncs.sync(s.file); err != nil {\nreturn 0,"},
+	{file: "storage/wal_buffer.go", old: "return l.cfg.WAL.running() &&", new: "return !l.noSync() && l.cfg.WAL.running() &&"},
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),
