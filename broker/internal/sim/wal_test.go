@@ -190,8 +190,13 @@ func TestFullDiskWithRecordsInTheWAL(t *testing.T) {
 		w.create(&adminv1.Stream{Name: "a", Partitions: 10})
 		m := w.machines[0]
 		m.mayExit = func(error) bool { return false }
-		for c := w.connect(); time.Since(w.began) < 4*time.Second || m.node().Disk.WAL.Stats().Buffered < 2*minFree; {
-			w.steady(c, 500, time.Second)
+		c := w.connect()
+		w.steady(c, 100, 2*time.Second) // the reserve grows
+		for i := 0; m.node().Disk.WAL.Stats().Buffered < 2*minFree; i++ {
+			if i == 200 {
+				t.Fatal("the records do not stay in the WAL")
+			}
+			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: fmt.Append(nil, i), Value: make([]byte, 20<<10)}))
 		}
 		if m.disk.Fill(0); crash {
 			m.disk.Fill(minFree) // the start sees no reason to remove the reserve
