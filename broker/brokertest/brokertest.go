@@ -94,7 +94,7 @@ func needFiles(t testing.TB, nodes int) {
 	t.Helper()
 	open, _ := os.ReadDir("/dev/fd") // if the system has no such directory, the nodes alone count
 	limit := sys.OpenFileLimit()
-	each := 12 + 2*port.Cores + 3*(nodes-1) // its files and listeners, its event loops, and its connections with the others
+	each := 12 + 3*port.Cores + 3*(nodes-1) // its files and listeners, its event loops, and its connections with the others
 	if need := len(open) + nodes*each + sys.FileReserve(limit); need > limit {
 		t.Fatalf("brokertest: with these nodes, the process needs about %d open files, and its limit is %d: raise it (ulimit -n), or run fewer tests at once (-parallel)", need, limit)
 	}

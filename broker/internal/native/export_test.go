@@ -134,3 +134,17 @@ func (srv *Server) Subscribed(key replica.Key) bool {
 	})
 	return found.Load()
 }
+
+const ManySwitches = manySwitches
+
+func (l *Loop) JoinPoller()    { l.joinPoller() }
+func (l *Loop) InPoller() bool { return l.wait.Load() != nil }
+
+// NeverSweep must be called before the first connection.
+func (srv *Server) NeverSweep() {
+	srv.loopMu.Lock()
+	defer srv.loopMu.Unlock()
+	for _, l := range srv.loops {
+		l.sweeping = true
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
@@ -43,6 +44,9 @@ type Loop struct {
 	mail   mailbox
 	waking bool    // gnet has been asked to call Run
 	spare  mailbox // the slices of the last round, for reuse
+
+	wait   atomic.Pointer[socketWait] // nil: gnet waits for the sockets; any goroutine may use it
+	spread spread
 
 	ending sync.RWMutex // held shared while gnet is asked to call Run; guards ended
 	ended  bool         // gnet's loop is about to end and must not be woken
@@ -140,13 +144,15 @@ func (l *Loop) wake(events gnet.EventLoop) {
 	if err := events.Execute(context.Background(), l); err != nil {
 		l.server.Log.Error("an event loop cannot be woken", zap.Error(err))
 	}
+	l.interrupt()
 }
 
-// end makes sure that no goroutine wakes the loop from now on.
+// end makes sure that no goroutine wakes the loop from now on, and that gnet can stop it.
 func (l *Loop) end() {
 	l.ending.Lock()
 	l.ended = true
 	l.ending.Unlock()
+	l.leavePoller()
 }
 
 // serve does what gnet asks of the loop. Then it schedules the functions that yielded.
@@ -155,9 +161,10 @@ func (l *Loop) serve(do func()) {
 	l.resumeLater()
 }
 
-// Run empties the mailbox, on the loop. It implements gnet.Runnable.
+// Run empties the mailbox, on the loop, and then waits for more work. It implements gnet.Runnable.
 func (l *Loop) Run(context.Context) error {
 	l.serve(l.empty)
+	l.awaitWork()
 	return nil
 }
 
@@ -196,6 +203,7 @@ func (l *Loop) enqueued(p *replica.Partition) {
 	if w := l.watchOf(p); !w.filled {
 		w.filled = true
 		l.filled = append(l.filled, p)
+		l.noteSpread(p)
 	}
 }
 
@@ -293,6 +301,7 @@ func (l *Loop) sweepLater() {
 
 // sweep checks the deadlines of all connections, and what their clients may still do.
 func (l *Loop) sweep() {
+	l.resetSpread()
 	for s := range l.sessions {
 		l.unswept = append(l.unswept, s)
 	}
