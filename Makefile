@@ -59,6 +59,7 @@ long: build ## run the long end-to-end tests, and those that enumerate crashes
 
 faults: build ## run the tests that cut networks and the power of disks, and the examples in Python; needs root
 	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '$(call tagged,faults|python,test proto)' ./test ./proto/wire
+	cd bench/peers && $(GO) test -vet=off -tags faults -run CountSyncs .
 
 faults-core: ## run one test each of kills, power cuts and network partitions in a real cluster; needs root
 	TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4 $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test
@@ -98,7 +99,7 @@ lint: ## run gofmt, go vet and staticcheck
 	$(GO) vet -tags $(SYSTEM_TAGS),nightly,sim ./...
 	$(GO) build -o build/staticcheck honnef.co/go/tools/cmd/staticcheck
 	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(SYSTEM_TAGS),nightly,sim ./...
-	cd bench/peers && $(GO) vet ./... && GOGC=400 GOMEMLIMIT=3GiB ../../build/staticcheck ./...
+	cd bench/peers && $(GO) vet -tags faults ./... && GOGC=400 GOMEMLIMIT=3GiB ../../build/staticcheck -tags faults ./...
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@for pkg in $$($(GO) list ./...); do \
