@@ -70,7 +70,7 @@ func (t *transport) deliver(request any) (any, error) {
 
 // handOver gives one request to raft's main goroutine and waits for the answer. While that goroutine
 // waits for the disk, candidates continue to ask for votes. handOver gives up these requests after
-// ElectionTimeout, because their senders no longer wait. Otherwise they would accumulate.
+// ElectionTimeout, because their senders have stopped waiting. Otherwise they would accumulate.
 func (t *transport) handOver(request any) (any, error) {
 	switch request.(type) {
 	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:

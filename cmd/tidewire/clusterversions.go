@@ -71,6 +71,7 @@ func (f *dataFormatJSON) rollback() string {
 	case len(kept) > 0:
 		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d", strings.Join(kept, " or "), f.MaxFormat)
 	}
-	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s",
+	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s. "+
+		"It needs a clean stop of each node",
 		strings.Join(all, " or "), f.RollbackTo[0].Format, all[0])
 }

@@ -125,7 +125,8 @@ var nodeEntries = []Entry{
 	{DataDirLost, "the data directory is gone",
 		"Somebody removed, replaced or unmounted the data directory while the node was running. " +
 			"The node stops, because nobody would find the records that it writes there.",
-		"Mount the directory or put it back, then start the node again."},
+		"Mount the directory or put it back, then start the node again. " +
+			"If the message says that the node has saved its records, only start it again."},
 	{CatalogUnreadable, "the catalog cannot be read",
 		"The catalog says which streams exist. Its log is damaged or cannot be decoded. The node changed and deleted nothing.",
 		"Copy the data directory to a safe place. " + replaceInCluster +
