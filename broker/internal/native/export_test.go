@@ -137,7 +137,7 @@ func (srv *Server) Subscribed(key replica.Key) bool {
 
 const ManySwitches = manySwitches
 
-func (l *Loop) JoinPoller()    { l.joinPoller() }
+func (l *Loop) JoinPoller()    { l.spread.switches = manySwitches; l.joinPoller() }
 func (l *Loop) InPoller() bool { return l.wait.Load() != nil }
 
 // NeverSweep must be called before the first connection.

@@ -293,7 +293,7 @@ func (l *Loop) unpark() {
 const sweepInterval = time.Second
 
 func (l *Loop) sweepLater() {
-	if !l.sweeping && len(l.sessions) > 0 {
+	if !l.sweeping && (len(l.sessions) > 0 || l.wait.Load() != nil) {
 		l.sweeping = true
 		time.AfterFunc(sweepInterval, func() { l.post(l.sweep) })
 	}

@@ -78,6 +78,9 @@ func TestIdleLoopLeavesPoller(t *testing.T) {
 			t.Error("the loop cannot use Go's poller")
 		}
 	})
+	_ = p.Conn.Close() // its last session
 	Eventually(t, "the loop leaves Go's poller", func() bool { return !inPoller(n) })
-	Alive(t, p)
+	for range n.Server.Loops() {
+		Alive(t, Connect(t, n))
+	}
 }
