@@ -445,6 +445,15 @@ func TestRateOfBroker(t *testing.T) {
 	}
 }
 
+func TestLowRateIsNotOverstated(t *testing.T) {
+	s := newSender(nil, &PublishConfig{Rate: 1, Connections: 1}, 0)
+	s.measured, s.last = 2, int64(time.Second+time.Millisecond)
+	r := &Result{Rate: 1}
+	if collect(r, []*sender{s}); r.PerSecond() != 1 {
+		t.Errorf("%d records in %v", r.Records, r.Took)
+	}
+}
+
 func TestNoWaitForARecordAfterTheEnd(t *testing.T) {
 	s := newSender(nil, &PublishConfig{Rate: 1e-6, Connections: 1, Duration: time.Second}, 0)
 	s.clock = clock{time.Now()} // s has no timer, so it cannot wait

@@ -211,13 +211,19 @@ func collect(r *Result, senders []*sender) {
 			r.Quorum, r.Voters = s.quorum, s.voters
 		}
 	}
-	r.Took = time.Duration(last - first)
+	r.Took = max(time.Duration(last-first), planned(r.Records, r.Rate))
 	if acks > 0 { // no rate, and a duration: count the acks of that time, no matter when their records were sent
 		cfg := senders[0].cfg
 		r.Records, r.Took = acks, min(time.Duration(last)-cfg.Warmup, cfg.Duration)
 	}
 	r.Bytes = r.Records * uint64(r.Size)
 	r.Latency = h.Latency()
+}
+
+// planned returns how long records take at a rate, with the pause after the last one; 0 without a rate.
+func planned(records uint64, rate float64) time.Duration {
+	p := newPacer(rate, 0, 1)
+	return time.Duration(p.due(records))
 }
 
 // sender publishes the records of one connection.

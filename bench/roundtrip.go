@@ -253,6 +253,7 @@ func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, err
 // result returns the Result for n measured records.
 func (t *roundTripRun) result(h *Histogram, n uint64) *Result {
 	return &Result{Workload: "rtt", Subject: t.cfg.Subject, Connections: 2, Batch: 65535, Size: t.cfg.Size, Rate: t.cfg.Rate,
-		Records: n, Bytes: n * uint64(t.cfg.Size), Took: time.Duration(t.clock.now() - t.pacer.due(t.warm)), Latency: h.Latency(),
+		Records: n, Bytes: n * uint64(t.cfg.Size), Latency: h.Latency(),
+		Took: max(time.Duration(t.clock.now()-t.pacer.due(t.warm)), planned(n, t.cfg.Rate)),
 		From: "the time a record was meant to be sent to its delivery"}
 }
