@@ -59,6 +59,7 @@ func describeVersions(c *clusterJSON) string {
 }
 
 func (f *dataFormatJSON) rollback() string {
+	const cleanStop = ". It needs a clean stop of each node" // a WAL that runs is not ended by cluster.max-format on another node
 	var all, kept []string
 	for _, to := range f.RollbackTo {
 		if all = append(all, to.Build); to.Kept {
@@ -69,9 +70,8 @@ func (f *dataFormatJSON) rollback() string {
 	case len(all) == 0:
 		return "not possible, no earlier build reads this data format"
 	case len(kept) > 0:
-		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d", strings.Join(kept, " or "), f.MaxFormat)
+		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d"+cleanStop, strings.Join(kept, " or "), f.MaxFormat)
 	}
-	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s. "+
-		"It needs a clean stop of each node",
+	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s"+cleanStop,
 		strings.Join(all, " or "), f.RollbackTo[0].Format, all[0])
 }
