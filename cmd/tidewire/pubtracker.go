@@ -120,7 +120,7 @@ func (t *tracker) fate() *problem.Fate {
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
-		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then go on behind what is there", stored, unknown)}
+		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then publish each line that is missing", stored, unknown)}
 	}
 	return &problem.Fate{StoredLines: &before, NextLine: next, Text: fmt.Sprintf("%s; go on from line %s", stored, prose.Count(next))}
 }
