@@ -455,7 +455,7 @@ func TestLowRateIsNotOverstated(t *testing.T) {
 }
 
 func TestNoWaitForARecordAfterTheEnd(t *testing.T) {
-	s := newSender(nil, &PublishConfig{Rate: 1e-6, Connections: 1, Duration: time.Second}, 0)
+	s := newSender(nil, &PublishConfig{Rate: 1e-12, Connections: 1, Duration: time.Second}, 0)
 	s.clock = clock{time.Now()} // s has no timer, so it cannot wait
 	if _, _, over := s.next(t.Context(), 1, 1); !over {
 		t.Error("the run continues")

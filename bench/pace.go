@@ -19,7 +19,7 @@ func newPacer(rate float64, connection, connections int) pacer {
 }
 
 // due returns the planned send time of record i, in nanoseconds on the clock of the run.
-func (p *pacer) due(i uint64) int64 { return int64(p.offset + p.interval*float64(i)) }
+func (p *pacer) due(i uint64) int64 { return int64(min(p.offset+p.interval*float64(i), 1<<62)) }
 
 // clock counts the nanoseconds since a run began.
 type clock struct{ began time.Time }

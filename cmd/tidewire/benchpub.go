@@ -72,7 +72,7 @@ func (a *app) benchPubCommand() *cobra.Command {
 	f.IntVar(&cfg.Batch, "batch", 500, "most records in a batch; 1 sends each in a frame of its own")
 	f.Var(&size, "size", "`BYTES` of a value")
 	f.Uint64Var(&cfg.Records, "records", 0, "measure `N` records instead of a time")
-	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure")
+	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure; a run that falls behind --rate takes longer")
 	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to publish before that; with --records only if it is given")
 	f.Float64Var(&cfg.Rate, "rate", 0, "records a second, over all connections (default flat out)")
 	return c
