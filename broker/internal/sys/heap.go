@@ -27,8 +27,9 @@ type IdleMemory struct {
 }
 
 const (
-	// quietBytes is the most that an idle node allocates between two calls of look. Answering a scrape of its metrics takes some.
-	quietBytes = 16 << 20
+	// quietBytes is the most that an idle node allocates between two calls of look. Answering a scrape of its metrics takes some,
+	// and 1,000 idle replicated partitions take about 17 MiB.
+	quietBytes = 24 << 20
 	// quietLooks is how many calls in a row must find the node idle before memory is returned.
 	quietLooks = 3
 	// leastGrowth is how much a node that stays idle grows before it returns memory again. If a sixteenth of its size is more, that counts,

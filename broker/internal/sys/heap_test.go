@@ -54,7 +54,7 @@ func TestIdleGarbageIsCollected(t *testing.T) {
 	if collects() {
 		t.Error("a node without garbage collects")
 	}
-	garbage = make([]byte, 2*leastGrowth)
+	garbage = make([]byte, 18<<20) // as from 1,000 idle partitions
 	garbage = nil
 	if !collects() {
 		t.Error("a node that has grown does not collect")
