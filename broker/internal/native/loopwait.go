@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// manySwitches is how often publishes must switch partitions between two sweeps for a loop to use a socketWait. With many
-// busy partitions, that saves a third of the latency. With one, its extra system calls would add 7%.
+// manySwitches is how often publishes must switch partitions between two sweeps for a loop to use a socketWait. With 100 busy
+// partitions on three nodes, that saves a third of the latency. With one partition, its system calls would add 7%.
 const manySwitches = 100
 
 // spread counts how often the publishes of a loop have switched partitions since the last sweep.
