@@ -137,7 +137,7 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	var unsent *notSent
 	switch {
 	case ctx.Err() != nil:
-		return context.Cause(ctx)
+		return c.cause(ctx)
 	case c.ctx.Err() != nil:
 		return ErrClosed
 	case errors.As(err, &unsent):
@@ -169,7 +169,7 @@ func (c *Client) pause(ctx context.Context, d time.Duration) error {
 	case <-t.C:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return c.cause(ctx)
 	case <-c.ctx.Done():
 		return ErrClosed
 	}

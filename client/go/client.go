@@ -44,17 +44,17 @@ type Client struct {
 	replaced  chan struct{} // tells supervise that another connection is the main one
 
 	mu            sync.Mutex
-	closing       bool                // Close was called: nothing new begins
-	current       *conn               // the main connection, for requests about the cluster; nil while there is none
-	lastMain      *conn               // the main connection, or the one before
-	currentSet    chan struct{}       // closed when current or lockedOut is set
-	lockedOut     error               // why no node accepts the client any more; nil while there is a connection
-	goawayAddress string              // the address that the node of the main connection named in its GOAWAY, or empty
-	lastServer    Server              // the node of the main connection, or of the one before
-	conns         map[string]*conn    // by address: the connections that can take new requests, current included
-	dialing       map[string]*dialing // by address: the connection attempts that are running
-	nodeAt        map[string]uint64   // by address: the node that answered there last
-	penalties     map[string]penalty  // by address
+	closing       bool                 // Close was called: nothing new begins
+	current       *conn                // the main connection, for requests about the cluster; nil while there is none
+	lastMain      *conn                // the main connection, or the one before
+	currentSet    chan struct{}        // closed when current or lockedOut is set
+	lockedOut     error                // why no node accepts the client any more; nil while there is a connection
+	goawayAddress string               // the address that the node of the main connection named in its GOAWAY, or empty
+	lastServer    Server               // the node of the main connection, or of the one before
+	conns         map[uint64]*conn     // by node: the connections that can take new requests, current included
+	endpoints     map[string]*endpoint // by address
+	dialed        chan struct{}        // closed and replaced when an attempt to connect ends
+	penalties     map[uint64]penalty   // by node
 	producers     map[*producer]struct{}
 	subs          map[*Subscription]struct{}
 	members       map[*member]struct{}    // consumers and queues; nil until there is one
@@ -83,6 +83,7 @@ type Server struct {
 // Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several addresses.
 // Without a port, the port is 7420. Connect tries each address once, and fails if none answers. If an address is silent for a second,
 // it also tries the next. From then on the client finds the cluster by itself, at these addresses and at those of all other nodes.
+// The addresses may be forwarded ports, or a TCP load balancer that spreads connections over all nodes.
 // ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
 	c := &Client{cfg: defaults()}
@@ -109,10 +110,10 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	c.closed = make(chan struct{})
 	c.seed = maphash.MakeSeed()
 	c.turn.Store(rand.Uint64N(1 << 32))
-	c.conns = make(map[string]*conn)
-	c.nodeAt = make(map[string]uint64)
-	c.penalties = make(map[string]penalty)
-	c.dialing = make(map[string]*dialing)
+	c.conns = make(map[uint64]*conn)
+	c.endpoints = make(map[string]*endpoint)
+	c.dialed = make(chan struct{})
+	c.penalties = make(map[uint64]penalty)
 	c.producers = make(map[*producer]struct{})
 	c.subs = make(map[*Subscription]struct{})
 	c.budget.limit = int64(c.cfg.maxInFlight)

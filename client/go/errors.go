@@ -129,7 +129,7 @@ func (c *Client) unknownOutcome(ctx context.Context) error {
 	e := &Error{
 		Code:    wire.CodeUnknownOutcome,
 		Message: "the call stopped waiting; the record may still be stored",
-		Err:     context.Cause(ctx),
+		Err:     c.cause(ctx),
 	}
 	if r := c.refusal.Load(); r != nil && time.Since(r.at) < refusalAge {
 		e.Message += ". The node refuses records at the moment: " + r.message

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"hash/maphash"
+	"maps"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -25,22 +27,39 @@ func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
 			_, _ = c.learn(frames) // otherwise the client knows only the addresses given to Connect
 		}
 	}
-	for _, address := range c.candidates(cn.address) {
-		c.mu.Lock()
-		left, d := c.current != cn, c.dialing[address]
-		c.mu.Unlock()
-		if left {
-			return true
+	moved := func(other *conn, err error) bool {
+		if err == nil && other.welcome.Node != cn.welcome.Node && !slices.Contains(tried, other.welcome.Node) {
+			return c.replaceMain(cn, other)
 		}
-		if d != nil && time.Since(d.began) > nodeTimeout { // while nodes are down, not every request waits for them
-			continue
-		}
-		other, err := c.connWithTimeout(ctx, address)
-		if err == nil && other.welcome.Node != cn.welcome.Node && !slices.Contains(tried, other.welcome.Node) && c.replaceMain(cn, other) {
-			return true
-		}
+		return !c.isMain(cn)
 	}
-	return false
+	if !c.isMain(cn) {
+		return true
+	}
+	// Silent addresses are skipped, so that not every request waits for nodes that are down.
+	if !c.topology.hasSeveralNodes() {
+		return slices.ContainsFunc(c.candidates(cn.address), func(address string) bool {
+			return !c.silent(address) && moved(c.connWithTimeout(ctx, address))
+		})
+	}
+	return slices.ContainsFunc(c.nodesAfter(cn.welcome.Node), func(node uint64) bool {
+		return (c.connected(node) != nil || !c.silent(c.addressOf(node))) && moved(c.connToNode(ctx, node))
+	})
+}
+
+func (c *Client) isMain(cn *conn) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.current == cn
+}
+
+// nodesAfter returns the other nodes in this client's own order, beginning after the node left.
+func (c *Client) nodesAfter(left uint64) []uint64 {
+	nodes := slices.SortedFunc(maps.Keys(c.topology.addresses()), func(a, b uint64) int {
+		return cmp.Compare(maphash.Comparable(c.seed, a), maphash.Comparable(c.seed, b))
+	})
+	at := slices.Index(nodes, left)
+	return slices.Concat(nodes[at+1:], nodes[:max(at, 0)])
 }
 
 // replaceMain makes other the main connection, if that is still cn. It returns false if cn stays.
@@ -49,7 +68,7 @@ func (c *Client) replaceMain(cn, other *conn) bool {
 	defer c.mu.Unlock()
 	if c.current == cn && !other.isRemoved {
 		c.cfg.logger.Info("the node reaches no leader: using another one", "address", cn.address, "other", other.address)
-		c.avoidLocked(cn.address)
+		c.avoidLocked(cn.welcome.Node)
 		c.current, c.currentSet = nil, make(chan struct{})
 		c.useLocked(other)
 		select {

@@ -150,7 +150,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 			if undecided != "" {
 				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Err: context.Cause(ctx)}
 			}
-			return context.Cause(ctx)
+			return m.c.cause(ctx)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"hash/maphash"
 	"log/slog"
 	"maps"
@@ -17,13 +16,6 @@ import (
 // nodeTimeout limits how long the client waits for a connection to one node if there are
 // others. The attempt continues after that, and the client uses its connection if it succeeds.
 const nodeTimeout = time.Second
-
-type dialing struct {
-	began time.Time
-	done  chan struct{}
-	cn    *conn
-	err   error
-}
 
 // supervise maintains the main connection.
 func (c *Client) supervise() {
@@ -51,16 +43,25 @@ func (c *Client) supervise() {
 	}
 }
 
-// serveLocked registers cn as the connection to its address, and reads from it until it ends.
-func (c *Client) serveLocked(cn *conn) {
-	c.conns[cn.address] = cn
-	c.nodeAt[cn.address] = cn.welcome.Node
-	delete(c.penalties, cn.address)
+// serveLocked registers cn as the connection to its node, reads from it until it ends, and returns it. If the node has
+// a connection already, it returns that one, and the caller closes cn.
+func (c *Client) serveLocked(cn *conn) *conn {
+	node, e := cn.welcome.Node, c.endpointLocked(cn.address)
+	if e.node != 0 && e.node != node && !e.balanced {
+		e.balanced, e.probed = true, time.Time{}
+	}
+	e.node = node
+	if old := c.conns[node]; old != nil && !old.retired.Load() {
+		return old
+	}
+	c.conns[node] = cn
+	delete(c.penalties, node)
 	c.wg.Go(func() {
 		stop := context.AfterFunc(c.ctx, func() { cn.fail(ErrClosed) })
 		defer stop()
 		cn.run(func() { c.removeConn(cn, "") })
 	})
+	return cn
 }
 
 // removeConn takes a lost or draining connection out of use, so that new requests
@@ -73,12 +74,12 @@ func (c *Client) removeConn(cn *conn, elsewhere string) {
 		c.currentSet = make(chan struct{})
 		c.goawayAddress = elsewhere
 	}
-	if c.conns[cn.address] == cn {
-		delete(c.conns, cn.address)
+	if c.conns[cn.welcome.Node] == cn {
+		delete(c.conns, cn.welcome.Node)
 	}
 	if !cn.isRemoved {
 		cn.isRemoved = true
-		c.avoidLocked(cn.address)
+		c.avoidLocked(cn.welcome.Node)
 		close(cn.removed)
 	}
 }
@@ -106,7 +107,9 @@ func (c *Client) candidates(left string) []string {
 	defer c.mu.Unlock()
 	list := slices.Clone(c.addresses)
 	for _, a := range c.addresses {
-		delete(nodes, c.nodeAt[a])
+		if e := c.endpointLocked(a); !e.balanced {
+			delete(nodes, e.node)
+		}
 	}
 	for _, a := range nodes {
 		if !slices.Contains(list, a) {
@@ -153,7 +156,7 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 			if len(targets) > 1 {
 				ctx, cancel = context.WithTimeout(c.ctx, nodeTimeout)
 			}
-			cn, err := c.connTo(ctx, a)
+			cn, err := c.connToAny(ctx, a)
 			cancel()
 			if err == nil {
 				c.mu.Lock()
@@ -202,8 +205,15 @@ func (c *Client) lockOut(err error) {
 func (c *Client) useExisting() *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, cn := range c.conns {
+	cn := c.anyConnLocked()
+	if cn != nil {
 		c.useLocked(cn)
+	}
+	return cn
+}
+
+func (c *Client) anyConnLocked() *conn {
+	for _, cn := range c.conns {
 		return cn
 	}
 	return nil
@@ -234,86 +244,6 @@ func (c *Client) main(ctx context.Context) (*conn, error) {
 	}
 }
 
-// connTo returns the connection to the node at an address. If there is none, it dials.
-func (c *Client) connTo(ctx context.Context, addr string) (*conn, error) {
-	node := c.topology.nodeAt(addr)
-	c.mu.Lock()
-	if cn := c.connLocked(addr, node); cn != nil {
-		c.mu.Unlock()
-		return cn, nil
-	}
-	if c.producers == nil {
-		c.mu.Unlock()
-		return nil, ErrClosed
-	}
-	d := c.dialing[addr]
-	if d == nil {
-		d = &dialing{began: time.Now(), done: make(chan struct{})}
-		c.dialing[addr] = d
-		c.wg.Go(func() {
-			d.cn, d.err = c.dial(c.ctx, addr)
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			delete(c.dialing, addr)
-			if d.err == nil {
-				c.serveLocked(d.cn)
-			} else {
-				c.avoidLocked(addr)
-			}
-			close(d.done)
-		})
-	}
-	c.mu.Unlock()
-	select {
-	case <-d.done:
-		return d.cn, d.err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-}
-
-// connLocked returns the connection to an address, or else to the node with this id. 0 means that the node is not known.
-func (c *Client) connLocked(addr string, node uint64) *conn {
-	if cn := c.conns[addr]; cn != nil || node == 0 {
-		return cn
-	}
-	for _, cn := range c.conns {
-		if cn.welcome.Node == node {
-			return cn
-		}
-	}
-	return nil
-}
-
-// connToNode returns the connection to a node. If there is none, it dials.
-// It waits at most nodeTimeout, because another node may be able to help.
-func (c *Client) connToNode(ctx context.Context, node uint64) (*conn, error) {
-	if cn := c.connected(node); cn != nil {
-		return cn, nil
-	}
-	addr := c.addressOf(node)
-	if addr == "" {
-		return nil, fmt.Errorf("%w: the address of node %d is not known", ErrDisconnected, node)
-	}
-	return c.connWithTimeout(ctx, addr)
-}
-
-// connWithTimeout is connTo with nodeTimeout.
-func (c *Client) connWithTimeout(ctx context.Context, addr string) (*conn, error) {
-	soon, cancel := context.WithTimeout(ctx, nodeTimeout)
-	defer cancel()
-	cn, err := c.connTo(soon, addr)
-	if soon.Err() != nil && ctx.Err() == nil {
-		c.mu.Lock()
-		c.avoidLocked(addr)
-		c.mu.Unlock()
-	}
-	if err != nil && ctx.Err() == nil && c.ctx.Err() == nil {
-		err = fmt.Errorf("%w: %w", ErrDisconnected, err)
-	}
-	return cn, err
-}
-
 // connected returns the connection to a node, or nil if there is none.
 func (c *Client) connected(node uint64) *conn {
 	if node == 0 {
@@ -321,21 +251,7 @@ func (c *Client) connected(node uint64) *conn {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.connLocked("", node)
-}
-
-// addressOf returns the address of a node. It prefers an address given to
-// Connect, because the node may not know by which address this client reaches it.
-func (c *Client) addressOf(node uint64) string {
-	addr := c.topology.address(node)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, a := range c.addresses {
-		if c.nodeAt[a] == node {
-			return a
-		}
-	}
-	return addr
+	return c.conns[node]
 }
 
 // penalty says that a node could not be reached.
@@ -343,23 +259,25 @@ type penalty struct {
 	since time.Time // the last failure
 	until time.Time // until then, the client prefers other nodes
 	times int       // in a row
+
+	unreachable string // why the last search for the node has failed; empty if none has
 }
 
-// avoidLocked makes the client prefer other nodes to the one at this address for a while. The
+// avoidLocked makes the client prefer other nodes to this one for a while. The
 // time doubles with each failure, because some nodes may never be reachable from this client.
-func (c *Client) avoidLocked(addr string) {
-	a := c.penalties[addr]
+func (c *Client) avoidLocked(node uint64) {
+	a := c.penalties[node]
 	a.since = time.Now()
 	a.until = a.since.Add(c.cfg.backoffMax << min(a.times, 5))
 	a.times++
-	c.penalties[addr] = a
+	c.penalties[node] = a
 }
 
 // avoid makes the client prefer other nodes to that of the connection for a while.
 func (c *Client) avoid(cn *conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.avoidLocked(cn.address)
+	c.avoidLocked(cn.welcome.Node)
 }
 
 // sortAvoidedLast moves the nodes that the client avoids to the end, and keeps the order of the others. The node that failed last comes last:
@@ -370,10 +288,9 @@ func (c *Client) sortAvoidedLast(nodes []uint64) {
 
 // avoidedSince returns when a node last failed, or zero if the client does not avoid it.
 func (c *Client) avoidedSince(node uint64) time.Time {
-	addr := c.addressOf(node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p := c.penalties[addr]; time.Now().Before(p.until) {
+	if p := c.penalties[node]; time.Now().Before(p.until) {
 		return p.since
 	}
 	return time.Time{}

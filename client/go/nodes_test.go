@@ -196,14 +196,14 @@ func TestMainNodeIsAheadOfTheOtherOne(t *testing.T) {
 // During an election all nodes may refuse the client. After that, it must not keep to the node that is cut off, although that leads nothing.
 func TestAllNodesHaveRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Client{cfg: config{backoffMax: time.Minute}, penalties: make(map[string]penalty)}
+		c := &Client{cfg: config{backoffMax: time.Minute}, penalties: make(map[uint64]penalty)}
 		c.topology.init(c)
 		c.topology.nodes = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
 		at := place{leader: 2, replicas: []uint64{1, 2, 3}}
 		st := &stream{places: []place{at}}
 		places := map[partitionKey]place{{7, 0}: at, {7, 1}: {leader: 3, replicas: at.replicas}}
-		for _, address := range []string{"b:1", "b:1", "b:1", "c:1", "c:1", "a:1"} {
-			c.avoid(&conn{address: address})
+		for _, node := range []uint64{2, 2, 2, 3, 3, 1} {
+			c.avoid(&conn{welcome: wire.Welcome{Node: node}})
 			<-time.After(time.Second) // in the bubble, this takes no time
 		}
 		want := []uint64{2, 3, 1}

@@ -39,7 +39,7 @@ func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 	case <-w.done:
 	case <-ctx.Done():
 		if w.takeBack() {
-			return Ack{}, context.Cause(ctx)
+			return Ack{}, c.cause(ctx)
 		}
 		select {
 		case <-w.done: // the answer came at the same moment
@@ -157,7 +157,7 @@ func (c *Client) flushAll(ctx context.Context) error {
 			select {
 			case <-w:
 			case <-ctx.Done():
-				return context.Cause(ctx)
+				return c.cause(ctx)
 			}
 		}
 		again = c.moves.Load() != moves // records went to another producer, which may not have been flushed

@@ -359,16 +359,20 @@ func (t *topology) addresses() map[uint64]string {
 	return maps.Clone(t.nodes)
 }
 
-// nodeAt returns the node that has an address, or 0.
-func (t *topology) nodeAt(address string) uint64 {
+// nodeAt returns the node that advertises an address. It returns 0 if none does, or if several share the address.
+func (t *topology) nodeAt(address string) (node uint64, shared bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for id, a := range t.nodes {
-		if a == address {
-			return id
+		if a != address {
+			continue
 		}
+		if node != 0 {
+			return 0, true
+		}
+		node = id
 	}
-	return 0
+	return node, false
 }
 
 // metadata asks the cluster and stores the answer in the topology. It returns the answer of a node that is cut off only if no other node has a
@@ -482,7 +486,9 @@ func (c *Client) streamName(ctx context.Context, id uint64) (name string, ok boo
 // leader returns the connection to the node that leads a partition.
 // hint is the address that a node has named for the leader, or empty.
 func (c *Client) leader(ctx context.Context, st *stream, partition uint32, hint string) (*conn, error) {
-	if hint != "" {
+	if _, shared := c.topology.nodeAt(hint); shared { // the hint does not say which node leads
+		c.refreshPlaces(st, partition)
+	} else if hint != "" {
 		return c.connWithTimeout(ctx, hint)
 	}
 	_, at := st.placeOf(partition)

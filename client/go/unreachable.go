@@ -1,0 +1,65 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ErrUnreachable means that the client finds the leader of a partition at no address. The client keeps trying, so this
+// error only comes together with that of a context whose deadline has passed, or from Client.Unreachable.
+var ErrUnreachable = errors.New("the client cannot reach a leader")
+
+// noteUnreachable records that a search for a node has failed.
+func (c *Client) noteUnreachable(node uint64, why error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conns[node] != nil {
+		return
+	}
+	c.avoidLocked(node)
+	p := c.penalties[node]
+	p.unreachable = strings.TrimPrefix(why.Error(), "tidewire: ")
+	c.penalties[node] = p
+}
+
+// Unreachable returns an ErrUnreachable if the client has failed to connect to the leader of any partition in the last
+// seconds, and otherwise nil. The error names the addresses that were tried. Use it to explain why acks do not come.
+func (c *Client) Unreachable() error {
+	c.mu.Lock()
+	penalties := maps.Clone(c.penalties)
+	c.mu.Unlock()
+	for _, node := range slices.Sorted(maps.Keys(penalties)) {
+		if p := penalties[node]; p.unreachable != "" && time.Since(p.since) < refusalAge && c.topology.leads(node) {
+			return fmt.Errorf("%w: node %d at %s. It was not found through %s either. If the node runs, give the client "+
+				"an address of each node, or set advertise-external on each node to an address that the client reaches",
+				ErrUnreachable, node, p.unreachable, strings.Join(c.addresses, ","))
+		}
+	}
+	return nil
+}
+
+// cause returns why ctx has ended. After a deadline, it adds a leader that the client cannot reach.
+func (c *Client) cause(ctx context.Context) error {
+	err := context.Cause(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		if why := c.Unreachable(); why != nil {
+			return fmt.Errorf("%w: %w", err, why)
+		}
+	}
+	return err
+}
+
+// leads reports whether a node leads any partition, as far as the client knows.
+func (t *topology) leads(node uint64) bool {
+	for _, at := range t.matchingPlaces(">") {
+		if at.leader == node {
+			return true
+		}
+	}
+	return false
+}
