@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"bytes"
 	"io"
 	"net"
 	"net/netip"
@@ -13,8 +12,11 @@ import (
 	"time"
 )
 
-// socketBytes is how much one direction of a connection buffers.
+// socketBytes is how much one direction of a connection buffers, in addition to what its link holds.
 const socketBytes = 256 << 10
+
+// turnTime is about how long one connection uses a link before the others get their turn.
+const turnTime = 5 * time.Millisecond
 
 // pipe is one direction of a connection.
 type pipe struct {
@@ -22,8 +24,11 @@ type pipe struct {
 	sender *Host
 	route  route
 	chunks []chunk // in transit, or not read yet
-	bytes  int     // in chunks
-	ended  bool    // the last chunk is an error
+	unsent chunk   // waits for the link
+	paused bool    // the pipe waits for its next turn at the link
+	bytes  int     // in chunks and unsent
+	full   bool    // a write did not fit
+	ended  bool    // an error was sent
 	cond   sync.Cond
 
 	// These wake the event loop of an end, if it has one.
@@ -62,11 +67,41 @@ func (p *pipe) sendLocked(b []byte, err error) {
 	if p.ended {
 		return
 	}
-	d := p.net.transitLocked(p.sender, p.route.to, len(b))
-	p.chunks = append(p.chunks, chunk{time.Now().Add(d), bytes.Clone(b), err})
+	p.unsent.data, p.unsent.err = append(p.unsent.data, b...), err
 	p.bytes, p.ended = p.bytes+len(b), err != nil
 	p.net.traceLocked(p.route, b)
-	p.wakeAfter(d)
+	p.transmitLocked()
+}
+
+// transmitLocked puts unsent bytes on the link, until that is busy for a turn.
+func (p *pipe) transmitLocked() {
+	for !p.paused && (len(p.unsent.data) > 0 || p.unsent.err != nil) {
+		l, q := p.net.linkLocked(p.sender, p.route.to)
+		var c chunk
+		if n := min(len(p.unsent.data), max(1, l.bytesIn(turnTime)/packetBytes)*packetBytes); n > 0 {
+			c.data, p.unsent.data = p.unsent.data[:n], p.unsent.data[n:]
+		} else {
+			c.err, p.unsent.err = p.unsent.err, nil
+		}
+		d := p.net.transitLocked(p.sender, p.route.to, len(c.data))
+		c.at = time.Now().Add(d)
+		p.chunks = append(p.chunks, c)
+		p.wakeAfter(d)
+		if busy := time.Until(q.busyUntil); busy > turnTime {
+			p.paused = true
+			time.AfterFunc(busy, func() {
+				defer p.net.lock()()
+				p.paused = false
+				p.transmitLocked()
+			})
+		}
+	}
+}
+
+// roomLocked returns how many more bytes the pipe takes.
+func (p *pipe) roomLocked() int {
+	l, _ := p.net.linkLocked(p.sender, p.route.to)
+	return max(0, socketBytes+l.bytesIn(l.Delay.Truncate(time.Millisecond))-p.bytes)
 }
 
 // takeLocked reads what has arrived, and does not wait.
@@ -84,7 +119,8 @@ func (p *pipe) takeLocked(b []byte) (n int, err error) {
 			p.chunks = p.chunks[1:]
 		}
 	}
-	if n > 0 && p.bytes >= socketBytes {
+	if n > 0 && p.full {
+		p.full = false
 		p.wakeLocked()
 	}
 	p.bytes -= n
@@ -143,7 +179,8 @@ func (c *conn) Read(b []byte) (int, error) {
 
 // putLocked writes what fits, and does not wait.
 func (c *conn) putLocked(b []byte) (int, error) {
-	n := min(len(b), socketBytes-c.out.bytes)
+	n := min(len(b), c.out.roomLocked())
+	c.out.full = c.out.full || n < len(b)
 	if c.out.ended || n == 0 && c.peer.closed && !c.peer.host.off {
 		return 0, syscall.EPIPE
 	}
@@ -170,7 +207,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 // HasRoom reports whether poll would call the socket writable.
 func (c *conn) HasRoom() bool {
 	defer c.lock()()
-	return c.out.bytes < socketBytes/2
+	return c.out.roomLocked() > socketBytes/2
 }
 
 func (c *conn) CloseWrite() error {

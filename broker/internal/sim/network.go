@@ -15,15 +15,27 @@ import (
 type Link struct {
 	Delay          time.Duration // one way
 	Jitter         time.Duration // the longest random addition to Delay; more than 0
-	BytesPerSecond int           // shared by all that a host sends
+	BytesPerSecond int           // shared by all that a host sends; with SetRoute, by one direction
 }
 
 // LAN is the link of a new network.
 var LAN = Link{Delay: 50 * time.Microsecond, Jitter: 400 * time.Microsecond, BytesPerSecond: 125_000_000}
 
 // packetBytes is the unit in which a write uses bandwidth. Some messages report the real process, such as its memory,
-// and their exact lengths must not change the course of a run.
-const packetBytes = 1500
+// and their exact lengths must not change the course of a run. Heartbeats and pings fit into smallPacketBytes.
+const (
+	packetBytes      = 1500
+	smallPacketBytes = 100
+)
+
+// bytesIn returns how much the link carries in d.
+func (l Link) bytesIn(d time.Duration) int { return int(float64(l.BytesPerSecond) * d.Seconds()) }
+
+// ownLink is a link that only one route uses.
+type ownLink struct {
+	Link
+	queue
+}
 
 // route is one direction between two addresses.
 type route struct{ from, to netip.Addr }
@@ -35,6 +47,7 @@ type Network struct {
 
 	mu        sync.Mutex // guards the fields below, and all hosts, sockets and pipes
 	link      Link
+	routes    map[route]*ownLink
 	hosts     map[netip.Addr]*Host
 	cut       map[route]bool
 	listeners map[netip.AddrPort]*listener
@@ -45,7 +58,7 @@ type Network struct {
 
 // NewNetwork returns a network without hosts.
 func NewNetwork() *Network {
-	return &Network{link: LAN, hosts: map[netip.Addr]*Host{}, cut: map[route]bool{},
+	return &Network{link: LAN, hosts: map[netip.Addr]*Host{}, cut: map[route]bool{}, routes: map[route]*ownLink{},
 		listeners: map[netip.AddrPort]*listener{}, sockets: map[netip.AddrPort]*packetConn{}}
 }
 
@@ -64,10 +77,28 @@ func (n *Network) Boot(ip netip.Addr, d *Disk) *Host {
 	return h
 }
 
-// SetLink sets the delay and the bandwidth between all hosts.
+// SetLink sets the delay and the bandwidth between all hosts, and undoes SetRoute.
 func (n *Network) SetLink(l Link) {
 	defer n.lock()()
 	n.link = l
+	clear(n.routes)
+}
+
+// SetRoute gives two addresses their own link, in both directions.
+func (n *Network) SetRoute(a, b netip.Addr, l Link) {
+	defer n.lock()()
+	n.routes[route{a, b}], n.routes[route{b, a}] = &ownLink{Link: l}, &ownLink{Link: l}
+}
+
+// linkLocked returns the link from a host to an address, and the queue before it.
+func (n *Network) linkLocked(from *Host, to netip.Addr) (Link, *queue) {
+	if from.IP == to {
+		return LAN, &queue{}
+	}
+	if own := n.routes[route{from.IP, to}]; own != nil {
+		return own.Link, &own.queue
+	}
+	return n.link, &from.uplink
 }
 
 // Cut stops all traffic from one address to another.
@@ -105,8 +136,16 @@ func (n *Network) transitLocked(from *Host, to netip.Addr, bytes int) time.Durat
 	if from.IP == to {
 		return 10*time.Microsecond + rand.N(40*time.Microsecond)
 	}
-	sending := time.Duration((bytes/packetBytes+1)*packetBytes) * time.Second / time.Duration(n.link.BytesPerSecond)
-	return from.uplink.take(sending) + sending + n.link.Delay + rand.N(n.link.Jitter)
+	l, q := n.linkLocked(from, to)
+	used := smallPacketBytes
+	if bytes > smallPacketBytes {
+		used = (bytes + packetBytes - 1) / packetBytes * packetBytes
+	}
+	if l.BytesPerSecond < 10*packetBytes { // rounding would use up such a link
+		used = max(bytes, smallPacketBytes)
+	}
+	sending := time.Duration(used) * time.Second / time.Duration(l.BytesPerSecond)
+	return q.take(sending) + sending + l.Delay + rand.N(l.Jitter)
 }
 
 func (n *Network) traceLocked(r route, b []byte) {

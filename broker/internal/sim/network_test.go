@@ -58,3 +58,22 @@ func TestNetworkFaults(t *testing.T) {
 		}
 	}
 }
+
+func TestConnectionsShareANarrowRoute(t *testing.T) {
+	from, to, a, b := connectHosts(t, LAN)
+	from.net.SetRoute(from.IP, to.IP, Link{Jitter: 1, BytesPerSecond: 10 * packetBytes})
+	c, d := from.net.connectLocked(from, to, netip.AddrPortFrom(to.IP, 2))
+	began := time.Now()
+	must(a.Write(make([]byte, 100*packetBytes)))
+	must(c.Write(make([]byte, packetBytes)))
+	for _, step := range []struct {
+		conn    net.Conn
+		packets int
+		want    time.Duration
+	}{{b, 1, 100 * time.Millisecond}, {d, 1, 200 * time.Millisecond}, {b, 99, 10100 * time.Millisecond}} {
+		must(io.ReadFull(step.conn, make([]byte, step.packets*packetBytes)))
+		if took := time.Since(began).Round(time.Millisecond); took != step.want {
+			t.Errorf("%d packets came after %v, want %v", step.packets, took, step.want)
+		}
+	}
+}
