@@ -60,6 +60,8 @@ type Node struct {
 	Key string `json:"key,omitempty"`
 	// Zone is where the node runs; empty if that is not known. What holds for Key holds for it too.
 	Zone string `json:"zone,omitempty"`
+	// External is where outside clients connect; empty if the node has no such address. What holds for Key holds for it too.
+	External string `json:"external,omitempty"`
 }
 
 // Server returns the node's name in Raft groups.

@@ -49,6 +49,7 @@ type Member struct {
 	ID, Incarnation     uint64
 	Address             string
 	Zone                string // empty: none
+	External            string // the address for outside clients; empty: none
 	Slow                bool   // the autopilot lets other nodes lead
 	Role                string // in the catalog
 	Drained, Removing   bool
@@ -120,7 +121,7 @@ func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
 func (n *Member) proto() *adminv1.Member {
 	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
 		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
-		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat)}
+		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat), ExternalAddress: n.External}
 	if !n.Heard.IsZero() {
 		m.HeardTime = timestamppb.New(n.Heard)
 	}

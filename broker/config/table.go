@@ -68,6 +68,10 @@ var table = finish([]Setting{
 	{Key: "nats.advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAdvertise },
 		Doc: "`ADDR` that NATS clients learn for this node, or off. With off, its clients learn of no other node either. " +
 			"Without it, the node takes nats.listen, and for 0.0.0.0 the host at which other nodes reach it"},
+	{Key: "nats.advertise-external", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSExternalAdvertise },
+		Doc: "`ADDR` at which outside NATS clients reach this node. It must lead to nats.listen-external"},
+	{Key: "nats.listen-external", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSExternalAddress },
+		Doc: "`ADDR` to listen on for outside NATS clients. Without it, the node takes the host of nats.listen and the port of nats.advertise-external"},
 	{Key: "kafka.enabled", Kind: Bool, field: func(c *Config) any { return &c.KafkaEnabled },
 		Doc: "serve Kafka clients at the node's own address. Set it on all nodes"},
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
@@ -84,6 +88,11 @@ var table = finish([]Setting{
 			"Without it, a node with an empty data directory starts a new cluster"},
 	{Key: "advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.Advertise },
 		Doc: "`ADDRESS` at which other nodes and clients reach this node. Without it, they use the address that the node listens on"},
+	{Key: "advertise-external", Kind: Text, None: true, field: func(c *Config) any { return &c.ExternalAdvertise },
+		Doc: "`ADDRESS` at which outside clients reach this node. It must lead to listen-external. Set it on all nodes"},
+	{Key: "listen-external", Kind: Text, None: true, field: func(c *Config) any { return &c.ExternalAddress },
+		Doc: "`ADDRESS` to listen on for outside clients. Clients that connect there learn the external addresses of the nodes. " +
+			"Without it, the node takes the host of listen and the port of advertise-external"},
 	{Key: "certs", Kind: Text, Path: true, None: true, field: func(c *Config) any { return &c.Certs },
 		Doc: "`DIR` with the node's certificates, as `tidewire cert` makes it. With certificates, the node speaks only TLS, and clients must prove who they are. " +
 			"Without this setting, the node looks for certificates in the directory certs of its data"},

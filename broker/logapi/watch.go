@@ -2,11 +2,13 @@ package logapi
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cluster"
@@ -19,6 +21,7 @@ type Replicas struct {
 	Node       uint64
 	Draining   bool
 	Nodes      []wire.NodeInfo // ordered by id
+	External   []wire.NodeInfo // Nodes for outside clients
 	State      *cluster.State  // never changes; a changed catalog has another one
 	Partitions []Replica
 }
@@ -31,7 +34,8 @@ type Replica struct {
 }
 
 func (r *Replicas) equal(o *Replicas) bool {
-	return r.Draining == o.Draining && r.State.MapVersion == o.State.MapVersion && slices.Equal(r.Nodes, o.Nodes) && slices.Equal(r.Partitions, o.Partitions)
+	return r.Draining == o.Draining && r.State.MapVersion == o.State.MapVersion && slices.Equal(r.Nodes, o.Nodes) &&
+		slices.Equal(r.External, o.External) && slices.Equal(r.Partitions, o.Partitions)
 }
 
 // watchInterval is how often the node looks for changes while somebody watches.
@@ -99,7 +103,7 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 	defer s.watch.join()()
 	for {
 		now, changed := s.watch.current()
-		if err := stream.Send(responseOf(now, s.node.Sees(admin.Caller(ctx)))); err != nil {
+		if err := stream.Send(responseOf(now, s.nodesFor(ctx, now), s.node.Sees(admin.Caller(ctx)))); err != nil {
 			return err
 		}
 		select {
@@ -110,10 +114,19 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 	}
 }
 
+// nodesFor returns the nodes with the addresses that the caller learns.
+func (s *Service) nodesFor(ctx context.Context, r *Replicas) []wire.NodeInfo {
+	node, knows := s.node.(interface{ Outside(local net.Addr) bool })
+	if p, ok := peer.FromContext(ctx); ok && knows && node.Outside(p.LocalAddr) {
+		return r.External
+	}
+	return r.Nodes
+}
+
 // responseOf leaves out the streams that the caller may not see.
-func responseOf(l *Replicas, sees func(*cluster.Stream) bool) *logv1.WatchNodeResponse {
+func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*cluster.Stream) bool) *logv1.WatchNodeResponse {
 	out := &logv1.WatchNodeResponse{Node: l.Node, Draining: l.Draining}
-	for _, n := range l.Nodes {
+	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})
 	}
 	replicas := make(map[uint64][]*logv1.Replica)

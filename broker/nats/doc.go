@@ -12,6 +12,7 @@
 //	protocol    operations, headers, subjects, and the frames of routes
 //	jsapi       the settings, requests, answers and errors of JetStream
 //	batches     the messages of atomic batches, until their commit
+//	discovery   the addresses that clients learn
 //	monitor     the page /jsz
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client

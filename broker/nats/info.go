@@ -3,41 +3,30 @@ package nats
 import (
 	"context"
 	"net"
-	"slices"
 	"strconv"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
-// announcing is a Node that is a part of a cluster.
-type announcing interface {
-	// Announced returns the name of the cluster, and the address at which clients reach this node. Without an address, the node tells its
-	// clients of no other node either.
-	Announced() (cluster, address string)
-}
-
 // news is what a client knows of the cluster.
 type news struct {
+	side   discovery.Side
 	wanted atomic.Bool // the client has finished connecting, and understands a later INFO
 	told   []string    // the addresses of its last INFO; after the first one, only watch uses it
 }
 
-// addresses returns where clients reach the other nodes to which there is a route, in order, and then this one.
-func (s *Server) addresses() (all []string) {
-	if s.address == "" {
-		return nil
-	}
+// addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
+func (s *Server) addresses(leaving bool) discovery.Lists {
+	var peers []*discovery.Peer
 	for _, c := range s.mesh.all() {
-		if address := c.route.address.Load(); address != nil && *address != s.address {
-			all = append(all, *address)
-		}
+		peers = append(peers, &c.route.peer)
 	}
-	slices.Sort(all)
-	return append(slices.Compact(all), s.address)
+	return s.self.Lists(peers, leaving)
 }
 
 // Monitor returns the page /jsz for a client, as JSON. It leaves out the figures that have not come when ctx ends.
@@ -60,7 +49,7 @@ func (c *conn) info(secure bool, addresses []string, leaving bool) string {
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
 	number, _ := strconv.Atoi(port)
 	i := &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire", Host: host, Port: number,
-		Headers: true, MaxPayload: protocol.MaxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure, Cluster: s.cluster, Addresses: addresses,
+		Headers: true, MaxPayload: protocol.MaxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure, Cluster: s.self.Cluster, Addresses: addresses,
 		Leaving: leaving, AuthRequired: s.node.Secure()} // some clients send their token only then
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
 	return i.Line()

@@ -3,12 +3,12 @@ package nats
 import (
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -18,7 +18,7 @@ type route struct {
 	ended chan struct{} // closed when the route has ended
 	full  bool          // the log says that subscriptions are left out; only the reading goroutine uses it
 
-	address atomic.Pointer[string] // at which clients reach the other node; nil: it announces none
+	peer discovery.Peer
 
 	pinging sync.Mutex      // guards pongs; taken before conn.out
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
@@ -48,9 +48,7 @@ func (c *conn) routed(o *protocol.Operation) {
 	case protocol.VerbUnsub:
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
-		if len(o.Data) > 0 {
-			c.route.address.Store(new(string(o.Data)))
-		}
+		c.route.peer.Heard(o)
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pong()
@@ -90,7 +88,7 @@ func (c *conn) ping() <-chan struct{} {
 	c.route.pinging.Lock()
 	defer c.route.pinging.Unlock()
 	c.route.pongs = append(c.route.pongs, pong)
-	c.frame(&protocol.Operation{Verb: protocol.VerbPing, Data: []byte(c.server.address)})
+	c.frame(c.server.self.Ping())
 	return pong
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/nats/internal/publishers"
 )
@@ -39,11 +40,11 @@ type Server struct {
 	memory    *quota.Memory
 	consumers *quota.Account // one for all, so that together they leave room for other clients
 
-	cluster, address string          // see announcing
-	quiet            context.Context // ends after ctx, when the consumers have told their clients
-	hush             context.CancelFunc
-	alive            context.Context // ends with Disconnect
-	die              context.CancelFunc
+	self  discovery.Self
+	quiet context.Context // ends after ctx, when the consumers have told their clients
+	hush  context.CancelFunc
+	alive context.Context // ends with Disconnect
+	die   context.CancelFunc
 
 	mesh       mesh
 	tails      tails
@@ -67,9 +68,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive
 	s.mesh.init(s)
-	if node, is := node.(announcing); is {
-		s.cluster, s.address = node.Announced()
-	}
+	s.self = discovery.Of(node)
 	s.quiet, s.hush = context.WithCancel(context.Background())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
@@ -84,7 +83,8 @@ type Secured func() (net.Conn, auth.Identity, error)
 // the server; it is nil in a node without TLS.
 func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
-	c.news.told = s.addresses()
+	c.news.side = s.self.SideOf(socket)
+	c.news.told = s.addresses(false)[c.news.side]
 	info := c.info(secure != nil, c.news.told, false)
 	if secure != nil {
 		if _, err := io.WriteString(socket, info); err != nil {
@@ -261,9 +261,9 @@ func (s *Server) watch() {
 	for {
 		select {
 		case now := <-tick.C:
-			limits, addresses := s.node.Limits(), s.addresses()
+			limits, lists := s.node.Limits(), s.addresses(false)
 			for _, c := range s.all() {
-				if c.news.wanted.Load() && !slices.Equal(c.news.told, addresses) {
+				if addresses := lists[c.news.side]; c.news.wanted.Load() && !slices.Equal(c.news.told, addresses) {
 					c.news.told = addresses
 					c.say(c.info(s.node.Secure(), addresses, false))
 				}
@@ -286,10 +286,10 @@ func (s *Server) Close(ctx context.Context) {
 	s.ended = true
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
-	others := slices.DeleteFunc(s.addresses(), func(a string) bool { return a == s.address })
+	others := s.addresses(true)
 	for _, c := range s.all() {
 		if c.news.wanted.Swap(false) {
-			c.say(c.info(s.node.Secure(), others, true))
+			c.say(c.info(s.node.Secure(), others[c.news.side], true))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}

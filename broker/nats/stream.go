@@ -115,9 +115,9 @@ func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 		Replicas(*cluster.Stream) []Replica
 	})
 	if !knows {
-		return &jsapi.Cluster{Name: s.cluster, Leader: s.name}
+		return &jsapi.Cluster{Name: s.self.Cluster, Leader: s.name}
 	}
-	c := &jsapi.Cluster{Name: s.cluster}
+	c := &jsapi.Cluster{Name: s.self.Cluster}
 	for _, r := range node.Replicas(st) {
 		if r.Leads {
 			c.Leader = r.Name

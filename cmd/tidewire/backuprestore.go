@@ -504,9 +504,7 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 		_ = t.cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do
 			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
 			for _, n := range got.GetCluster().GetNodes() {
-				if !slices.Contains(t.addresses, n.Address) {
-					t.addresses = append(t.addresses, n.Address)
-				}
+				t.addresses = union(t.addresses, addressesOf(n))
 			}
 			return err
 		})

@@ -59,6 +59,7 @@ type memberJSON struct {
 	ID          uint64     `json:"id" doc:"number of the node in the cluster"`
 	Incarnation uint64     `json:"incarnation" doc:"how many times the node has joined with an empty disk"`
 	Address     string     `json:"address" doc:"address at which other nodes and clients reach the node"`
+	External    string     `json:"external_address,omitempty" doc:"where outside clients reach the node"`
 	Zone        string     `json:"zone,omitempty" doc:"the zone in which the node runs"`
 	Reachable   bool       `json:"reachable" doc:"the node that was asked can reach this node"`
 	Heard       *time.Time `json:"heard,omitempty" doc:"when the node that was asked last heard from this node"`
@@ -155,7 +156,7 @@ func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) cluster
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
 			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow,
-			NewestFormat: n.NewestFormat}
+			NewestFormat: n.NewestFormat, External: n.ExternalAddress}
 		if n.HeardTime != nil {
 			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}
@@ -189,6 +190,10 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 	if zones {
 		head = append(head, "ZONE")
 	}
+	external := slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.External != "" })
+	if external {
+		head = append(head, "EXTERNAL")
+	}
 	if wide {
 		head = append(head, "VERSION", "INCARNATION", "HEARD")
 	}
@@ -219,6 +224,9 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 		}
 		if zones {
 			row = append(row, prose.OrDash(n.Zone))
+		}
+		if external {
+			row = append(row, prose.OrDash(n.External))
 		}
 		if wide {
 			row = append(row, n.Version, strconv.FormatUint(n.Incarnation, 10), heard)

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -51,7 +52,7 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 		case err == nil:
 			answered = time.Now()
 			for _, n := range now.Nodes {
-				addresses = union(addresses, hostPorts(n.Address))
+				addresses = union(addresses, addressesOf(n))
 			}
 			left := toWorkJSON(moves.Left)
 			if f.done(now, &left) {
@@ -91,4 +92,9 @@ func (cn *connection) look(ctx context.Context, addresses []string, r *adminv1.L
 		return err
 	})
 	return now, moves, err
+}
+
+// addressesOf returns the addresses at which a node may answer.
+func addressesOf(n *adminv1.Member) []string {
+	return slices.DeleteFunc([]string{n.Address, n.ExternalAddress}, func(a string) bool { return a == "" })
 }

@@ -93,7 +93,7 @@ func (a *app) devCommand() *cobra.Command {
 	v.flags(c, "dev", "insecure")
 	c.Flags().VisitAll(func(f *pflag.Flag) { // these flags work, but would fill a page of help that few users of dev need
 		for _, section := range []string{"autopilot-", "limits-", "memory-", "timeouts-", "streams-", "storage-", "telemetry-"} {
-			if strings.HasPrefix(f.Name, section) {
+			if strings.HasPrefix(f.Name, section) || strings.HasSuffix(f.Name, "-external") {
 				f.Hidden = true
 			}
 		}

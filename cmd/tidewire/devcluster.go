@@ -32,7 +32,8 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	if nodes < 1 || nodes > maxDevNodes {
 		return usage(c, fmt.Errorf("--nodes %d is not 1 to %d", nodes, maxDevNodes))
 	}
-	for _, flag := range []string{"join", "cluster-nodes", "advertise", "replace", "admin-listen", "nats-advertise"} {
+	for _, flag := range []string{"join", "cluster-nodes", "advertise", "replace", "admin-listen", "nats-advertise",
+		"advertise-external", "listen-external", "nats-advertise-external", "nats-listen-external"} {
 		if c.Flags().Changed(flag) {
 			return usage(c, fmt.Errorf("--%s applies to one node, but --nodes runs several: use tidewire server", flag))
 		}

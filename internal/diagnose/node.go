@@ -47,6 +47,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	s.examineLinks(found, n)
 	s.examineLag(found, n)
 	s.examineCertificates(found, n)
+	s.examineExternal(found, n)
 	s.examineDrain(found, n)
 	s.examineLeads(found, n)
 	if n.Activity == nil {
@@ -193,6 +194,27 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 		} else {
 			f.do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
 		}
+	}
+}
+
+// examineExternal finds a node that outside clients cannot address, although they can address others.
+func (s *Snapshot) examineExternal(found *Findings, n *Node) {
+	for _, other := range s.Nodes {
+		var what string
+		switch {
+		case other.ExternalAddress == "" || !other.Reachable:
+			continue
+		case n.ExternalAddress == "":
+			what = "Node %d has no external address, but node %d has one."
+		case n.ExternalAddress == other.ExternalAddress && other.Id < n.Id:
+			what = "Node %d has the same external address as node %d."
+		default:
+			continue
+		}
+		found.add(levelWarning, "external-address", n.About(), what, n.Id, other.Id).
+			because("Outside clients may not reach the partitions that it leads.").
+			do("Set advertise-external to an address that leads only to this node, and restart the node.")
+		return
 	}
 }
 

@@ -49,7 +49,7 @@ type Config struct {
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
 	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console and the HTTP API.
-	// It always serves them under IP addresses, localhost, and the names in Address, AdminAddress and Advertise. Default: none.
+	// It always serves them under IP addresses, localhost, and the names in Address, AdminAddress, Advertise and ExternalAdvertise. Default: none.
 	ConsoleHosts string
 	// HTTPOff turns off the HTTP API at /v1, with which clients publish, read and use keys.
 	HTTPOff bool
@@ -70,6 +70,18 @@ type Config struct {
 	Nodes string
 	// Advertise is the address, host:port, at which other nodes and clients reach this node. Default: Address.
 	Advertise string
+	// ExternalAdvertise is the host:port at which clients outside the nodes' network reach this node. It must lead to
+	// ExternalAddress. Default: none.
+	ExternalAdvertise string
+	// ExternalAddress is the host:port on which the node listens for outside clients. It serves what Address does, but
+	// tells clients the ExternalAdvertise of each node. No other listener of the node may have its port.
+	// Default: the host of Address with the port of ExternalAdvertise.
+	ExternalAddress string
+	// NATSExternalAdvertise is ExternalAdvertise for NATS clients. It needs NATSAddress. Default: none.
+	NATSExternalAdvertise string
+	// NATSExternalAddress is ExternalAddress for NATS clients. Default: the host of NATSAddress with the port of
+	// NATSExternalAdvertise.
+	NATSExternalAddress string
 	// Secret is the secret of the cluster. Each node proves to the others that it knows the secret. Default: none; then the node takes no
 	// connections from other nodes.
 	Secret string
@@ -311,7 +323,8 @@ func (c Config) Validate() error {
 	bad := func(field, format string, args ...any) {
 		errs = append(errs, &FieldError{Field: field, Reason: fmt.Sprintf(format, args...)})
 	}
-	for _, at := range []struct{ field, address string }{{"Address", c.Address}, {"AdminAddress", c.AdminAddress}, {"NATSAddress", c.NATSAddress}, {"KafkaAddress", c.KafkaAddress}} {
+	for _, at := range []struct{ field, address string }{{"Address", c.Address}, {"AdminAddress", c.AdminAddress}, {"NATSAddress", c.NATSAddress}, {"KafkaAddress", c.KafkaAddress},
+		{"ExternalAddress", c.ExternalAddress}, {"NATSExternalAddress", c.NATSExternalAddress}} {
 		field, address := at.field, at.address
 		host, port, err := net.SplitHostPort(address)
 		switch {
@@ -325,6 +338,7 @@ func (c Config) Validate() error {
 				"make certificates with `tidewire cert init` and name their directory with --certs, listen on 127.0.0.1, or allow it with insecure", address)
 		}
 	}
+	c.validateExternal(bad)
 	if a := c.NATSAdvertise; a != "" && a != NotAdvertised {
 		if host, port, err := net.SplitHostPort(a); err != nil || !validPort(port) || port == "0" || host == "" || net.ParseIP(host).IsUnspecified() {
 			bad("NATSAdvertise", "%q is no address that clients can reach: give host:port, or %s", a, NotAdvertised)

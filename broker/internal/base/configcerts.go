@@ -41,7 +41,7 @@ func (c *Config) JoinsWithToken() bool { return c.Token != "" && c.Others() != "
 
 // Hosts are the names and addresses at which others reach the node. Its certificate is for them.
 func (c *Config) Hosts() (hosts []string) {
-	for _, address := range []string{c.Advertise, c.Address, c.AdminAddress} {
+	for _, address := range []string{c.Advertise, c.Address, c.AdminAddress, c.ExternalAdvertise, c.NATSExternalAdvertise} {
 		host, _, err := net.SplitHostPort(address)
 		if err != nil {
 			continue // there is none

@@ -41,9 +41,10 @@ type Env struct {
 	Secret    string // of the cluster; empty: the node takes no connections from other nodes
 
 	// Where the nodes are.
-	Bound         net.Addr                   // where the node listens
-	Address       string                     // the address that the node tells clients
-	AddressOfPeer func(raft.ServerID) string // the latest address of another server; "" if none is known
+	Bound          net.Addr                   // where the node listens
+	Address        string                     // the address that the node tells inside clients
+	AddressOfPeer  func(raft.ServerID) string // the latest address of another server; "" if none is known
+	ExternalOfPeer func(raft.ServerID) string // its external address; "" if it has none
 
 	Catalog     *cluster.Catalog
 	CatalogOpen chan struct{} // closed when the catalog is open
@@ -119,8 +120,8 @@ func (env *Env) Fatal(err error) {
 }
 
 // info is what the node tells clients about itself.
-func (env *Env) info() wire.NodeInfo {
-	i := wire.NodeInfo{ID: env.Identity.Node, Address: env.Address, Bits: wire.NodeSelf}
+func (env *Env) info(side Side) wire.NodeInfo {
+	i := wire.NodeInfo{ID: env.Identity.Node, Address: env.addressFor(side, env.Self), Bits: wire.NodeSelf}
 	if env.Draining.Load() {
 		i.Bits |= wire.NodeDraining
 	}

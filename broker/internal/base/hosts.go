@@ -11,7 +11,7 @@ func (env *Env) Hosts() (names []string) {
 	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {
 		names = append(names, strings.TrimSpace(name))
 	}
-	for _, address := range []string{cfg.Address, cfg.AdminAddress, cfg.Advertise} {
+	for _, address := range []string{cfg.Address, cfg.AdminAddress, cfg.Advertise, cfg.ExternalAdvertise} {
 		if host, _, err := net.SplitHostPort(address); err == nil {
 			names = append(names, host)
 		}

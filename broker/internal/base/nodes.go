@@ -55,7 +55,7 @@ func NumberIn(server raft.ServerID) (node uint64) {
 	return node
 }
 
-// AddressOf is the address at which clients reach a server; "" if it is not known.
+// AddressOf is the address at which inside clients reach a server; "" if it is not known.
 func (env *Env) AddressOf(server raft.ServerID) string {
 	switch {
 	case server == "":
@@ -68,12 +68,12 @@ func (env *Env) AddressOf(server raft.ServerID) string {
 	return env.AddressOfPeer(server)
 }
 
-// Nodes is what clients are told about the nodes of the cluster.
-func (env *Env) Nodes(state *cluster.State) []wire.NodeInfo {
-	all := []wire.NodeInfo{env.info()}
+// Nodes is what the clients on a side are told about the nodes of the cluster.
+func (env *Env) Nodes(side Side, state *cluster.State) []wire.NodeInfo {
+	all := []wire.NodeInfo{env.info(side)}
 	for id, m := range state.Nodes {
 		if id != env.Identity.Node && m.Address != "" {
-			all = append(all, wire.NodeInfo{ID: id, Address: env.AddressOf(m.Server())})
+			all = append(all, wire.NodeInfo{ID: id, Address: env.addressFor(side, m.Server())})
 		}
 	}
 	return all

@@ -2,9 +2,11 @@ package gateway
 
 import (
 	"cmp"
+	"net"
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/logapi"
 	client "github.com/tidewire/tidewire/client/go"
@@ -24,6 +26,9 @@ func (l logNode) DialAs(id auth.Identity) client.DialFunc { return l.gateways.di
 
 func (l logNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return l.gateways.guard.Sees(id) }
 
+// Outside reports whether a connection with this local address is that of an outside client.
+func (l logNode) Outside(local net.Addr) bool { return l.gateways.SideOf(local) == base.Outside }
+
 // Memory implements quota.Node.
 func (l logNode) Memory() *quota.Memory { return l.gateways.Memory }
 
@@ -31,8 +36,11 @@ func (l logNode) Memory() *quota.Memory { return l.gateways.Memory }
 func (l logNode) Replicas() logapi.Replicas {
 	gw := l.gateways
 	state := gw.Catalog.State()
-	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.CutOff(), Nodes: gw.Nodes(state), State: state}
-	slices.SortFunc(out.Nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
+	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.CutOff(), State: state,
+		Nodes: gw.Nodes(base.Inside, state), External: gw.Nodes(base.Outside, state)}
+	for _, nodes := range [][]wire.NodeInfo{out.Nodes, out.External} {
+		slices.SortFunc(nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
+	}
 	for _, p := range gw.replicas.Partitions.All() {
 		out.Partitions = append(out.Partitions, logapi.Replica{Stream: p.Stream().ID, Partition: p.Number, Epoch: p.LedTerm()})
 	}

@@ -90,7 +90,7 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 
 // brokers returns this node, and those that are up.
 func (c *conn) brokers(up map[uint64]bool) (all []kmsg.MetadataResponseBroker) {
-	for _, n := range c.door.Nodes(c.door.Catalog.State()) {
+	for _, n := range c.door.Nodes(c.door.SideOf(c.socket.LocalAddr()), c.door.Catalog.State()) {
 		if n.Bits&wire.NodeSelf != 0 || up[n.ID] {
 			host, port := c.hostAndPort(n.Address)
 			all = append(all, kmsg.MetadataResponseBroker{NodeID: int32(n.ID), Host: host, Port: port})

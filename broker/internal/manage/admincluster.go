@@ -99,7 +99,8 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		s, answered := statuses[id]
 		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: mg.AddressOf(m.Server()), Role: mg.roleOf(mg.Catalog.Group(), m.Server()),
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
-			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow}
+			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow,
+			External: mg.ExternalOf(m.Server())}
 		if one.NewestFormat = m.Knows(); id == mg.Identity.Node {
 			one.Heard, one.NewestFormat = time.Now(), cluster.NewestFormat
 		}

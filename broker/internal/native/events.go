@@ -1,6 +1,7 @@
 package native
 
 import (
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -59,13 +60,15 @@ func (e loopListener) Changed(st *cluster.Stream) {
 // Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens a producer, because
 // OPEN refuses an older map.
 func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State) {
-	var frames [3][]byte // by version
-	for version := range frames {
-		frames[version] = e.server.appendTopology(nil, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked)
+	var frames [base.Sides][3][]byte // by side and version
+	for side := range base.Sides {
+		for version := range frames[side] {
+			frames[side][version] = e.server.appendTopology(nil, side, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked)
+		}
 	}
 	e.server.eachSession(func(s *session) {
 		if s.state == stateReady && s.publishesTo(st.ID) && s.mayRead() { // otherwise the client may go on with the partitions that it knows
-			s.write(frames[s.topologyVersion()])
+			s.write(frames[s.side][s.topologyVersion()])
 			s.account()
 		}
 	})

@@ -106,7 +106,7 @@ func (p *producer) refuse(sequence uint64, err error) {
 		p.session.out = answer.AppendTo(p.session.output(), p.corr)
 		return
 	}
-	we := *p.session.server.WireError(err)
+	we := *p.session.wireError(err)
 	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
 		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
 	}

@@ -113,7 +113,7 @@ func (s *session) handle(f wire.Frame) (err error) {
 
 // refuseRequest answers a request with an error, which ends its conversation.
 func (s *session) refuseRequest(corr uint32, err error) {
-	we := *s.server.WireError(err)
+	we := *s.wireError(err)
 	we.Bits |= wire.ErrorEndsCorr
 	s.loop.count.RefusedRequests.Add(we.Code, 1)
 	s.out = we.AppendTo(s.output(), corr)

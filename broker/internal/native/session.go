@@ -55,6 +55,7 @@ type session struct {
 
 	identity   auth.Identity  // does not change after WELCOME
 	gateway    bool           // the client is a gateway in a node
+	side       base.Side      // never changes; a gateway is inside
 	forNATS    bool           // it is the gateway for clients of NATS
 	proving    bool           // the node asks the others whether they know the client's token
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
@@ -322,9 +323,12 @@ func (s *session) frame(f wire.Frame) error {
 	return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("a client must not send %s", f.Op)}
 }
 
+// wireError returns the error that this client gets. Call it once for an error, before encoding it.
+func (s *session) wireError(err error) *wire.Error { return s.server.WireErrorFor(s.side, err) }
+
 // refuse answers with an error.
 func (s *session) refuse(corr uint32, err error) {
-	we := s.server.WireError(err)
+	we := s.wireError(err)
 	s.loop.count.RefusedRequests.Add(we.Code, 1)
 	s.out = we.AppendTo(s.output(), corr)
 }
@@ -346,7 +350,7 @@ func (s *session) fatal(err error) {
 		s.closeAfterOutput()
 		return
 	}
-	we := *s.server.WireError(err)
+	we := *s.wireError(err)
 	we.Bits |= wire.ErrorEndsConnection
 	s.loop.count.Refused.Add(we.Code, 1)
 	s.log.Info("connection refused", zap.Stringer("code", we.Code), zap.String("reason", we.Message))

@@ -71,7 +71,7 @@ func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster
 
 // appendTopology appends TOPOLOGY frames with the streams for this client. looked is passed to describe. It may be called off the loop.
 func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
-	return s.server.appendTopology(b, s.topologyVersion(), corr, state, streams, looked)
+	return s.server.appendTopology(b, s.side, s.topologyVersion(), corr, state, streams, looked)
 }
 
 // topologyVersion is the version of the TOPOLOGY frames that the client gets.
@@ -85,8 +85,8 @@ func (s *session) topologyVersion() uint8 {
 	return 2
 }
 
-func (srv *Server) appendTopology(b []byte, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
-	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(state), Streams: make([]wire.StreamInfo, 0, len(streams))}
+func (srv *Server) appendTopology(b []byte, side base.Side, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
+	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
 		t.Streams = append(t.Streams, srv.replicas.Describe(st, looked))
 	}

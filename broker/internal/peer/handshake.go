@@ -57,6 +57,7 @@ type Claim struct {
 	Boot        uint64  `json:"boot,omitempty"` // number of this start, see CountStart
 	Run         string  `json:"run,omitempty"`  // names this start
 	Address     string  `json:"address,omitempty"`
+	External    string  `json:"external,omitempty"`
 	Purpose     Purpose `json:"purpose,omitempty"`
 	Compares    bool    `json:"compares,omitempty"` // the node knows compareMemories
 	Nonce       []byte  `json:"nonce"`

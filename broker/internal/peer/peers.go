@@ -54,6 +54,7 @@ type Peers struct {
 	conns     map[net.Conn]raft.ServerID // from other nodes; "" until the other node has proved which one it is
 	runs      map[raft.ServerID]*run     // the start of each server that has connections here
 	locations map[raft.ServerID]location // the latest address that each server has told, to this node or to another
+	externals map[raft.ServerID]external // from the last handshake with each server
 	hosts     map[raft.ServerID]net.IP   // the IP address of each server when it last shook hands
 	refusal   error                      // why another node refuses this one; nil: none does
 	expellers map[raft.ServerID]string   // the servers that say that this node is removed or revoked, with the key that it had then
@@ -91,6 +92,7 @@ func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
 func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps := &Peers{Env: env, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
+		externals: make(map[raft.ServerID]external),
 		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
 	ps.hearing = newHearing()
@@ -116,14 +118,15 @@ func (ps *Peers) Start() {
 
 // Member describes this start of this node.
 func (ps *Peers) Member() cluster.Node {
-	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone}
+	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone,
+		External: ps.Config().ExternalAdvertise}
 }
 
 // Claim is what this node says about itself in a handshake.
 func (ps *Peers) Claim(what Purpose) Claim {
 	me := ps.Member()
 	return Claim{Cluster: ps.Identity.ClusterHex, Node: me.ID, Incarnation: me.Incarnation,
-		Boot: me.Boot, Run: me.Run, Address: me.Address, Purpose: what, Compares: true}
+		Boot: me.Boot, Run: me.Run, Address: me.Address, External: me.External, Purpose: what, Compares: true}
 }
 
 // dial connects to a server, at its latest address, for the requests of all groups.
@@ -231,6 +234,7 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	}
 	delete(ps.expellers, theirs.server())
 	ps.locateLocked(theirs.server(), location{theirs.Address, theirs.Boot})
+	ps.externals[theirs.server()] = external{location{theirs.External, theirs.Boot}, theirs.Run}
 	if tcp, ok := at.(*net.TCPAddr); ok {
 		ps.hosts[theirs.server()] = tcp.IP
 	}

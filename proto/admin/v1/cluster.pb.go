@@ -606,9 +606,11 @@ type Member struct {
 	// Whether the autopilot has found the node's disk slow, and lets other nodes lead.
 	Slow bool `protobuf:"varint,16,opt,name=slow,proto3" json:"slow,omitempty"`
 	// The newest data format that the node's build reads. It tells builds with the same version apart. 0 if it is not known.
-	NewestFormat  uint32 `protobuf:"varint,17,opt,name=newest_format,json=newestFormat,proto3" json:"newest_format,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NewestFormat uint32 `protobuf:"varint,17,opt,name=newest_format,json=newestFormat,proto3" json:"newest_format,omitempty"`
+	// Address for outside clients, from the node's setting advertise-external. Empty if it has none.
+	ExternalAddress string `protobuf:"bytes,18,opt,name=external_address,json=externalAddress,proto3" json:"external_address,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
@@ -758,6 +760,13 @@ func (x *Member) GetNewestFormat() uint32 {
 		return x.NewestFormat
 	}
 	return 0
+}
+
+func (x *Member) GetExternalAddress() string {
+	if x != nil {
+		return x.ExternalAddress
+	}
+	return ""
 }
 
 type GetActivityRequest struct {
@@ -2162,7 +2171,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\aProblem\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"\xf1\x03\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"\x9c\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
@@ -2184,7 +2193,8 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\tsuccessor\x18\x0e \x01(\x04R\tsuccessor\x12\x12\n" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12\x12\n" +
 	"\x04slow\x18\x10 \x01(\bR\x04slow\x12#\n" +
-	"\rnewest_format\x18\x11 \x01(\rR\fnewestFormat\"\x14\n" +
+	"\rnewest_format\x18\x11 \x01(\rR\fnewestFormat\x12)\n" +
+	"\x10external_address\x18\x12 \x01(\tR\x0fexternalAddress\"\x14\n" +
 	"\x12GetActivityRequest\"\xb9\x01\n" +
 	"\x13GetActivityResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +
