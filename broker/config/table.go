@@ -168,7 +168,7 @@ var table = finish([]Setting{
 	{Key: "timeouts.idle", Kind: Duration, Min: 100 * ms, Max: 365 * day, field: func(c *Config) any { return &c.IdleTimeout },
 		Doc: "how long a client may be silent. " + keepsHigher},
 	{Key: "timeouts.frame", Kind: Duration, Min: 100 * ms, Max: day, field: func(c *Config) any { return &c.FrameTimeout },
-		Doc: "how long a frame may pause while it arrives. A frame that takes longer than this must arrive at 4 KiB a second or faster"},
+		Doc: "how long a frame may pause while it arrives. A frame that takes longer than this must arrive at 3 KiB a second or faster"},
 	{Key: "timeouts.slow-consumer", Kind: Duration, Min: 100 * ms, Max: day, field: func(c *Config) any { return &c.SlowConsumerTimeout },
 		Doc: "how long a client may leave data unread. The node closes a client that in this time reads neither all of it nor 64 KiB"},
 	{Key: "timeouts.drain", Kind: Duration, Min: ms, Max: day, field: func(c *Config) any { return &c.DrainTimeout },

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -18,6 +19,8 @@ type batch struct {
 	number        uint64 // counts the batches of a producer, for Flush
 	shift         uint64 // how many records before it were dropped: its sequence falls by this number before it is sent again
 	takenBackCost int64  // cost of the records in buf that were taken back
+
+	sentAt time.Time // zero unless the network is far; see pipeline
 
 	wasSent     bool // given to a connection at least once
 	resend      bool // refused for the moment: must be sent again

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -77,13 +78,28 @@ func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) [
 	cn.mu.Unlock()
 	cn.out.add(encode(nil, corr))
 	cn.out.writeNow()
-	select {
-	case err := <-k.done:
-		return k.frames, err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	var tick <-chan time.Time
+	progress := link.ProgressOf(ctx)
+	if progress != nil {
+		tick = time.Tick(time.Second)
+	}
+	for before := cn.received.Load(); ; {
+		select {
+		case err := <-k.done:
+			return k.frames, err
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-tick:
+			if now := cn.received.Load(); now-before >= progressBytes { // of this answer, or of those before it
+				before = now
+				progress()
+			}
+		}
 	}
 }
+
+// progressBytes is how many bytes must arrive to count as progress. Pongs add up to that only after several minutes.
+const progressBytes = 16 << 10
 
 // notSent means that the connection was lost before the client sent the request on it.
 type notSent struct{ error }

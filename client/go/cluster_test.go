@@ -211,7 +211,7 @@ func (s *clusterConn) read() {
 	if _, err := io.ReadFull(s.nc, make([]byte, len(wire.Magic))); err != nil {
 		return
 	}
-	r := frameReader{nc: s.nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func() {}}
+	r := frameReader{nc: s.nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
 	for {
 		f, own, err := r.next()
 		if err != nil {

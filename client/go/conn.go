@@ -43,7 +43,9 @@ type conn struct {
 	dead      chan struct{} // closed by the first call of fail
 	removed   chan struct{} // closed when nothing new begins here, because the connection is lost or draining
 	isRemoved bool          // removed is closed; guarded by Client.mu
-	reads     atomic.Uint64 // counts reads that returned bytes
+	began     time.Time     // when HELLO was sent
+	shortest  atomic.Int64  // see roundTrip
+	received  atomic.Uint64 // bytes that have arrived
 	unacked   atomic.Int64  // bytes of batches that were sent and not answered
 	opening   atomic.Int32  // producers that wait for the answer to OPEN
 	largest   atomic.Int64  // bytes of the largest batch that was sent recently
@@ -87,8 +89,10 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		table:   make(map[uint32]handler),
 	}
 	cn.out.init(nc)
-	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func() {}}
+	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
+	cn.began = time.Now()
 	err = cn.handshake()
+	cn.shortest.Store(int64(time.Since(cn.began)))
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
@@ -100,7 +104,12 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
 	cn.reader.idle = cn.out.writeNow
-	cn.reader.got = func() { cn.reads.Add(1) }
+	got := func(n int) { cn.received.Add(uint64(n)) }
+	if secure, ok := nc.(*secureConn); ok { // on a narrow link, one TLS record takes seconds
+		secure.below.got = got
+	} else {
+		cn.reader.got = got
+	}
 	return cn, nil
 }
 
@@ -111,7 +120,7 @@ func (cn *conn) handshake() error {
 		Role:       wire.RoleClient,
 		Features: wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
-			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped,
+			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureLinks,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
@@ -258,7 +267,11 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 		return cn.pong(f)
 	case wire.OpPong:
 		var p wire.Ping
-		return p.Decode(f.Body)
+		if err := p.Decode(f.Body); err != nil {
+			return err
+		}
+		cn.noteRoundTrip(time.Since(cn.began) - time.Duration(p.Data))
+		return nil
 	case wire.OpTopology:
 		t := wire.Topology{Version: f.Version}
 		if err := t.Decode(f.Body); err != nil {
@@ -309,7 +322,7 @@ const (
 	answerTimeout  = 2 * time.Second  // how long a node may be silent that owes an answer
 	readerSilence  = time.Second      // how long a node may send no records before the client pings it, and it owes an answer
 	silenceTimeout = 15 * time.Second // how long any other node may be silent
-	slowestLink    = 128 << 10        // bytes/s; a node is silent while it receives a batch, so a large batch gives it more time
+	slowestLink    = 128 << 10        // bytes/s; see uploadTime
 )
 
 // keepAlive sends three pings in the time that the node may be silent. If nothing arrives
@@ -332,7 +345,7 @@ func (cn *conn) keepAlive() {
 		}
 		bound, limit := idle, idle // limit is lower than bound while the node serves readers
 		if cn.c.topology.hasAlternative() {
-			answer := answerTimeout + time.Duration(cn.largest.Load())*time.Second/slowestLink
+			answer := answerTimeout + cn.uploadTime()
 			bound = min(bound, silenceTimeout)
 			if cn.awaitsAnswer() {
 				bound = min(bound, answer)
@@ -348,18 +361,27 @@ func (cn *conn) keepAlive() {
 		if cn.unacked.Load() == 0 {
 			cn.largest.Store(0)
 		}
-		if reads := cn.reads.Load(); reads != seen {
-			seen, silent = reads, 0
+		if received := cn.received.Load(); received != seen {
+			seen, silent = received, 0
 		} else if silent += tick; silent > limit {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
 		}
 		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
 			unasked = 0
-			cn.out.add(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
+			cn.out.add(wire.Ping{Data: uint64(time.Since(cn.began))}.AppendTo(nil, wire.OpPing, 0))
 			cn.out.writeSoon()
 		}
 	}
+}
+
+// uploadTime returns how much longer the node may be silent because it receives a large batch.
+func (cn *conn) uploadTime() time.Duration {
+	d := time.Duration(cn.largest.Load()) * time.Second / slowestLink
+	if cn.welcome.Features&wire.FeatureLinks != 0 { // the node says that bytes arrive
+		return min(d, time.Second)
+	}
+	return d
 }
 
 // sessionTime returns how long the node may hear nothing of this client; most: if it does not matter.

@@ -27,6 +27,7 @@ type consumeConfig struct {
 	start       wire.Start
 	session     time.Duration
 	window      int
+	fixed       bool // Window was given
 	manual      bool
 	recordTime  time.Duration
 	maxInFlight int

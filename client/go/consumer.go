@@ -87,7 +87,7 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	for _, o := range opts {
 		o.consumer(&cfg)
 	}
-	m, err := c.newMember(wire.KindPositions, name, filter, &cfg)
+	m, err := c.newMember(ctx, wire.KindPositions, name, filter, &cfg)
 	if err != nil {
 		return nil, err
 	}

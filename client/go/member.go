@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -32,6 +33,7 @@ type member struct {
 	c           *Client
 	filter      string
 	window      int64
+	room        link.Room // nil: the window does not grow
 	joinAll     bool
 	ask         wire.Consume  // what all CONSUME frames have in common
 	needs       wire.Features // that the nodes must have besides consumers
@@ -55,7 +57,7 @@ type member struct {
 }
 
 // newMember returns a member that has not joined yet.
-func (c *Client) newMember(kind wire.ConsumerKind, name, filter string, cfg *consumeConfig) (*member, error) {
+func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, filter string, cfg *consumeConfig) (*member, error) {
 	if err := wire.ValidConsumerName(name); err != nil {
 		return nil, publicError(err)
 	}
@@ -70,6 +72,7 @@ func (c *Client) newMember(kind wire.ConsumerKind, name, filter string, cfg *con
 		c:       c,
 		filter:  filter,
 		window:  int64(cfg.window),
+		room:    roomFor(ctx, cfg.fixed),
 		joinAll: cfg.joinAll,
 		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
 		parts:   make(map[partitionKey]*memberPart),

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,6 +24,7 @@ type memberSession struct {
 	uncredited int64  // processed bytes for which the node has no new credit yet
 	sent       uint64 // how many CONSUMED were sent
 	answered   uint64 // how many of them were settled
+	gauge      link.Gauge
 }
 
 func (p *memberPart) openOn(cn *conn) error {
@@ -166,6 +168,10 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 
 // creditLocked counts bytes as processed. When half of what the node may send is processed, it gives the node new credit, and more than before.
 func (s *memberSession) creditLocked(size int64) {
+	if m := s.p.m; s.live && s.granted >= s.most && s.gauge.Limits(size, s.granted, s.cn.roundTrip()) && s.cn.widen(s.granted, len(m.parts), m.room) {
+		s.uncredited += s.granted
+		s.granted *= 2
+	}
 	if s.uncredited += size; !s.live || s.uncredited*2 < s.granted {
 		return
 	}

@@ -174,6 +174,7 @@ type subscribeConfig struct {
 	positions []Position
 	saved     bool // FromPositions was given, perhaps with an empty list
 	window    int
+	fixed     bool // Window was given
 	lent      bool
 	atLeader  bool
 }
@@ -249,14 +250,16 @@ func FromPositions(positions []Position) SubscribeOption {
 // 4 MiB, or the node's limit if that is lower. If several nodes serve the subscription, they
 // share the window. When another node joins them, up to twice as much may arrive for a moment.
 //
+// Without this option, the window grows up to 16 MiB while the round trip to the node limits the reader.
+//
 // The result is also a ConsumerOption and a QueueOption, after a type assertion.
 func Window(bytes int) SubscribeOption { return windowOption(bytes) }
 
 type windowOption int
 
-func (w windowOption) subscribe(c *subscribeConfig) { c.window = int(w) }
-func (w windowOption) consumer(c *consumeConfig)    { c.window = int(w) }
-func (w windowOption) queue(c *consumeConfig)       { c.window = int(w) }
+func (w windowOption) subscribe(c *subscribeConfig) { c.window, c.fixed = int(w), true }
+func (w windowOption) consumer(c *consumeConfig)    { c.window, c.fixed = int(w), true }
+func (w windowOption) queue(c *consumeConfig)       { c.window, c.fixed = int(w), true }
 
 // LentRecords makes records valid only until the next iteration, or until the function given to Each
 // returns. After that, the client overwrites Key, Value and the values of headers. To keep a record,

@@ -13,7 +13,8 @@ import (
 
 // producer publishes to one partition. It encodes records directly into the batch that it is building. If nothing of the
 // partition is in flight, it sends a batch at once. Otherwise it sends the batch when the last one in flight is answered,
-// or when the batch is full or overdue and the node's limits allow another one. So batches grow with the load, and no timer is needed.
+// or when the batch is full or overdue and the node's limits allow another one. So batches grow with the load.
+// Only while the network is what records wait for does it send earlier (pipeline.go).
 //
 // Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted comes first.
 type producer struct {
@@ -56,6 +57,7 @@ type producer struct {
 
 	knownEnd atomic.Uint64 // all records below this offset are committed, as far as this client knows
 
+	pipeline pipeline
 	recovery // what to do when nothing is in flight any more
 }
 
@@ -257,7 +259,7 @@ func (p *producer) sendLocked() (queued bool) {
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
 	for {
 		if p.sent == p.queue.len() {
-			if !p.building() || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() || p.inFlight >= most {
+			if !p.building() || p.inFlight >= most || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() && !p.earlyLocked(s.cn) {
 				return queued
 			}
 			p.sealLocked()
@@ -283,6 +285,7 @@ func (p *producer) sendLocked() (queued bool) {
 			s.cn.largest.Store(n)
 		}
 		b.wasSent, b.resend = true, false
+		p.pipeline.sent(s.cn, b)
 		if conditions == nil {
 			b.putHeader(s.corr)
 			s.cn.out.add(b.buf)
@@ -433,6 +436,7 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 		p.mu.Unlock()
 		return protocolError("ACK of %d records from sequence %d, which are not whole batches in flight", a.Count, a.Sequence)
 	}
+	p.pipeline.acked(s.cn, p.queue.at(i))
 	ack := Ack{
 		Stream:    p.stream.name,
 		Partition: p.partition,

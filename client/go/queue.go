@@ -88,7 +88,7 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 	for _, o := range opts {
 		o.queue(&cfg)
 	}
-	m, err := c.newMember(wire.KindQueue, name, filter, &cfg)
+	m, err := c.newMember(ctx, wire.KindQueue, name, filter, &cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -24,9 +24,9 @@ type frameReader struct {
 	nc    net.Conn
 	limit int
 	buf   []byte
-	r, w  int    // buf[r:w] is read and not returned yet
-	idle  func() // called before a read that may block
-	got   func() // called after a read that returned bytes
+	r, w  int         // buf[r:w] is read and not returned yet
+	idle  func()      // called before a read that may block
+	got   func(n int) // called after a read that returned bytes
 }
 
 // next returns the next frame. The frame is valid until the following call. If own is not nil, it is valid until own is freed.
@@ -58,7 +58,7 @@ func (r *frameReader) next() (f wire.Frame, own *buffer, err error) {
 		m, err := r.nc.Read(r.buf[r.w:])
 		r.w += m
 		if m > 0 {
-			r.got()
+			r.got(m)
 		} else if err != nil {
 			if err == io.EOF && have > 0 {
 				err = io.ErrUnexpectedEOF
@@ -82,7 +82,7 @@ func (r *frameReader) direct(size int) (wire.Frame, *buffer, error) {
 		m, err := r.nc.Read(own.b[n:])
 		n += m
 		if m > 0 {
-			r.got()
+			r.got(m)
 		} else if err != nil {
 			own.free()
 			if err == io.EOF {

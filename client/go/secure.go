@@ -209,7 +209,8 @@ func (s *secureConn) flush() error { return s.below.flush() }
 // recordConn is the connection below TLS.
 type recordConn struct {
 	net.Conn
-	greeting []byte // what the node sent first, up to its capacity; nil after the handshake
+	greeting []byte      // what the node sent first, up to its capacity; nil after the handshake
+	got      func(n int) // counts the bytes that arrive; may be nil
 
 	mu      sync.Mutex
 	holding bool
@@ -223,6 +224,9 @@ const (
 
 func (r *recordConn) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b)
+	if r.got != nil {
+		r.got(n)
+	}
 	if room := cap(r.greeting) - len(r.greeting); room > 0 {
 		r.greeting = append(r.greeting, b[:min(n, room)]...)
 	}

@@ -40,6 +40,13 @@ func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
 			return err
 		}
 		return s.p.acked(s, &a)
+	case f.Op == wire.OpDistance && s.ready:
+		var d wire.Distance
+		if err := d.Decode(f.Body); err != nil {
+			return err
+		}
+		s.p.setDistance(s, time.Duration(d.Microseconds)*time.Microsecond)
+		return nil
 	case f.Op == wire.OpDups && s.ready:
 		var d wire.Duplicates
 		if err := d.Decode(f.Body); err != nil {
@@ -316,6 +323,7 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		p.identity = got
 	}
 	p.session = s
+	p.pipeline.replication, p.pipeline.latency = 0, 0
 	p.opening = false
 	p.recovery = recovery{rounds: p.rounds}
 	p.compactLocked()

@@ -412,7 +412,7 @@ func TestReaderSplits(t *testing.T) {
 			theirs.Write([]byte{1, 2})
 			theirs.Close()
 		}()
-		r := frameReader{nc: ours, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func() {}}
+		r := frameReader{nc: ours, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
 		for i, size := range want {
 			f, own, err := r.next()
 			if err != nil {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,7 +43,8 @@ type Subscription struct {
 	c      *Client
 	filter string
 	window int64
-	lent   bool // a record is valid only until the next one
+	room   link.Room // nil: the window does not grow
+	lent   bool      // a record is valid only until the next one
 
 	atLeader     bool      // see AtLeader
 	askedLeaders time.Time // when followLeadersLocked last asked; guarded by mu
@@ -99,6 +101,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		c:        c,
 		filter:   filter,
 		window:   int64(cfg.window),
+		room:     roomFor(ctx, cfg.fixed),
 		lent:     cfg.lent,
 		atLeader: cfg.atLeader,
 		start:    cfg.from(),
@@ -153,11 +156,12 @@ type readSession struct {
 	result chan error            // the answer to SUBSCRIBE; buffered
 
 	// Guarded by Subscription.mu.
-	live       bool                  // neither side has ended the conversation
-	reserved   int64                 // its part of the node's limit for the connection
-	granted    int64                 // its part of the window
-	uncredited int64                 // consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted allows
-	credit     int64                 // what the node may still send, at most
+	live       bool  // neither side has ended the conversation
+	reserved   int64 // its part of the node's limit for the connection
+	granted    int64 // its part of the window
+	uncredited int64 // consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted allows
+	credit     int64 // what the node may still send, at most
+	gauge      link.Gauge
 	skipped    map[partitionKey]bool // partitions whose records were dropped, because another session reads them
 }
 
@@ -496,6 +500,11 @@ func (s *Subscription) consumed(it item) {
 		return
 	}
 	sub.uncredited += it.size
+	if more := sub.granted; sub.gauge.Limits(it.size, more, sub.cn.roundTrip()) && sub.cn.widen(more, 1+len(s.extra), s.room) {
+		sub.granted += more
+		sub.reserved += more
+		sub.uncredited += more
+	}
 	if sub.uncredited*2 < sub.granted {
 		s.mu.Unlock()
 		return

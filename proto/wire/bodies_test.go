@@ -21,6 +21,7 @@ type (
 	authBody     struct{ Auth }
 	goawayBody   struct{ Goaway }
 	ratesBody    struct{ Rates }
+	distanceBody struct{ Distance }
 	pingBody     struct{ Ping }
 	errorBody    struct{ Error }
 	metadataBody struct {
@@ -64,6 +65,7 @@ func (b *welcomeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.A
 func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *ratesBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *distanceBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *pingBody) frame(dst []byte, op Op, corr uint32) []byte     { return b.AppendTo(dst, op, corr) }
 func (b *errorBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *metadataBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
@@ -216,6 +218,8 @@ func newBody(op Op, version uint8) body {
 		return new(authBody)
 	case OpPing, OpPong:
 		return new(pingBody)
+	case OpDistance:
+		return new(distanceBody)
 	case OpRates:
 		return new(ratesBody)
 	case OpGoaway:

@@ -26,6 +26,7 @@ const (
 	OpAck      Op = 35 // to client: a range of sequences is on stable storage
 	OpClose    Op = 36 // to node: close a producer
 	OpDups     Op = 37 // DUPLICATES; to client: records of a batch are stored already; needs FeatureConditions
+	OpDistance Op = 38 // to client: the round trip between the leader and its followers; needs FeatureLinks
 	OpFetch    Op = 48
 	OpRecords  Op = 49 // to client: answers FETCH, and carries the records of subscriptions
 	OpSub      Op = 50 // SUBSCRIBE
@@ -47,7 +48,7 @@ var opNames = [256]string{
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
-	OpRaft: "RAFT",
+	OpDistance: "DISTANCE", OpRaft: "RAFT",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -147,3 +147,21 @@ func (a *Ack) Decode(body []byte) error {
 	}
 	return d.done()
 }
+
+// Distance is the body of DISTANCE. It tells a producer how much of the time until an ACK the network between the nodes takes.
+//
+//	Microseconds uvarint
+type Distance struct{ Microseconds uint32 }
+
+// AppendTo appends a DISTANCE frame; corr is the producer.
+func (m Distance) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpDistance, 0, corr)
+	return end(binary.AppendUvarint(dst, uint64(m.Microseconds)), at)
+}
+
+// Decode decodes the body of a DISTANCE.
+func (m *Distance) Decode(body []byte) error {
+	d := decoder{what: "DISTANCE", b: body}
+	m.Microseconds = d.uvarint32("microseconds")
+	return d.done()
+}

@@ -55,6 +55,8 @@ const (
 	// FeatureSkipped adds the number of skipped offsets of each partition to TOPOLOGY, in version 2 of its body.
 	// It needs FeatureReplicas.
 	FeatureSkipped Features = 32768
+	// FeatureLinks is for long and narrow links. It adds DISTANCE, and PONGs that say that the client's bytes arrive.
+	FeatureLinks Features = 65536
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

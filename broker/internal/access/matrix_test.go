@@ -171,7 +171,7 @@ var wireMatrix = map[wire.Op][]cell{
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
 	wire.OpRaft: notForClients(wire.OpRaft),
-	wire.OpDups: notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates),
+	wire.OpDups: notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates), wire.OpDistance: notForClients(wire.OpDistance),
 	wire.OpDeliver: notForClients(wire.OpDeliver), wire.OpSettled: notForClients(wire.OpSettled), wire.OpSettings: notForClients(wire.OpSettings),
 }
 

@@ -159,14 +159,14 @@ type Config struct {
 	InboundMemory int64
 	// InFlightBytes is how many bytes of batches one connection may have unacknowledged. Default 16 MiB; at least wire.MaxBatch.
 	InFlightBytes int64
-	// Credit is how many bytes of credit all subscriptions of one connection may have outstanding together. Default 64 MiB.
+	// Credit is how many bytes of credit all subscriptions of one connection may have outstanding together. Default 128 MiB.
 	Credit int64
 
 	// HandshakeTimeout is how long a client may take to send HELLO. Default 5 s.
 	HandshakeTimeout time.Duration
 	// IdleTimeout is how long a client may be silent. Default 2 min.
 	IdleTimeout time.Duration
-	// FrameTimeout is how long a frame that has begun to arrive may stand still. A frame that is older has to arrive at 4 KiB a second at
+	// FrameTimeout is how long a frame that has begun to arrive may stand still. A frame that is older has to arrive at 3 KiB a second at
 	// least. Default 30 s.
 	FrameTimeout time.Duration
 	// SlowConsumerTimeout is how long a client may leave what waits for it. The node closes the connection if the client took neither all
@@ -284,7 +284,7 @@ func (c Config) WithDefaults() Config {
 	def(&c.OutboundMemory, buffer)
 	def(&c.InboundMemory, min(c.MemoryLimit/bufferShare/2, largestBuffer))
 	def(&c.InFlightBytes, 16<<20)
-	def(&c.Credit, 64<<20)
+	def(&c.Credit, 128<<20)
 	def(&c.MoveRate, 50<<20)
 	def(&c.SegmentBytes, 64<<20)
 	def(&c.PoolBytes, 1<<30)

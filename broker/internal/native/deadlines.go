@@ -13,8 +13,8 @@ import (
 
 const (
 	// slowestFrame is how fast a frame that is older than FrameTimeout has to arrive, in bytes a second. One byte now and then is not
-	// enough.
-	slowestFrame = 4 << 10
+	// enough. A link of 4 KiB/s is, also with TLS.
+	slowestFrame = 3 << 10
 	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
 	leastTaken = 64 << 10
 	// vanishedAfter is how long a client's kernel may be silent while the node's kernel sends it unacknowledged data again.
@@ -31,6 +31,9 @@ type progress struct {
 	takenAt     time.Time // zero while nothing waits
 	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
 	kernelAsked time.Time // when vanished last asked the kernel
+
+	writtenBefore int64     // written at the time of unanswered
+	unanswered    time.Time // when the first bytes arrived after the last write
 }
 
 // arrived notes whether a frame is arriving. consumed tells that the one before it has been served.

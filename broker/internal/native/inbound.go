@@ -69,6 +69,7 @@ func (s *session) traffic() {
 		return
 	}
 	s.progress.arrived(s.conn.InboundBuffered() > 0 && !s.gaveWay, moved, s.heard)
+	s.reassure()
 	s.countPartial()
 }
 

@@ -1,0 +1,102 @@
+package client
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+const (
+	// earlyBatches is how many unfinished batches a producer sends in a round trip, at most. Compression needs larger ones.
+	earlyBatches           = 32
+	earlyCompressedBatches = 4
+	// leastGap limits what early batches cost in CPU time if the round trip is short.
+	leastGap = 250 * time.Microsecond
+	// busyRoundTrips is how many round trips an ack takes if CPU, disk or bandwidth are what a record waits for.
+	busyRoundTrips = 3
+)
+
+// pipeline is what a producer needs to decide whether it sends the open batch while others are in flight.
+type pipeline struct {
+	replication time.Duration // the round trip between the leader and a majority, from DISTANCE
+	latency     time.Duration // average time from sending a batch to its ack
+	lastSent    time.Time
+	timer       *time.Timer // sends the open batch when the gap after lastSent ends
+	armed       bool
+}
+
+// network returns the part of an ack's latency that the network causes, or 0 if that is too short to matter.
+func (pl *pipeline) network(cn *conn) time.Duration {
+	if d := cn.roundTrip() + pl.replication; d >= link.Far {
+		return d
+	}
+	return 0
+}
+
+func (pl *pipeline) sent(cn *conn, b *batch) {
+	if b.sentAt = (time.Time{}); pl.network(cn) > 0 {
+		b.sentAt = time.Now()
+		pl.lastSent = b.sentAt
+	}
+}
+
+func (pl *pipeline) acked(cn *conn, b *batch) {
+	if !b.sentAt.IsZero() {
+		took := time.Since(b.sentAt)
+		cn.noteRoundTrip(took)
+		pl.latency += (min(took, 2*busyRoundTrips*pl.network(cn)) - pl.latency) / 4 // a single stall is soon forgotten
+	}
+}
+
+// earlyLocked reports whether the open batch leaves now, although others are in flight. If it may leave a moment later,
+// a timer sends it.
+func (p *producer) earlyLocked(cn *conn) bool {
+	pl := &p.pipeline
+	network := pl.network(cn)
+	if network == 0 || pl.armed || pl.latency > busyRoundTrips*network || p.inFlight >= 2*earlyBatches {
+		return false
+	}
+	gap := network / earlyBatches
+	if p.c.cfg.compress || p.open.compress {
+		gap = network / earlyCompressedBatches
+	}
+	wait := max(gap, leastGap) - time.Since(pl.lastSent)
+	if wait <= 0 {
+		return true
+	}
+	if pl.armed = true; pl.timer == nil {
+		pl.timer = time.AfterFunc(wait, p.endGap)
+	} else {
+		pl.timer.Reset(wait)
+	}
+	return false
+}
+
+func (p *producer) endGap() {
+	p.mu.Lock()
+	p.pipeline.armed = false
+	s, queued := p.session, p.sendLocked()
+	p.mu.Unlock()
+	if queued {
+		s.cn.out.writeNow()
+	}
+}
+
+// setDistance handles a DISTANCE.
+func (p *producer) setDistance(s *session, replication time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.session == s {
+		p.pipeline.replication = replication
+	}
+}
+
+// roundTrip returns the shortest time in which the node has answered. Load adds to most answers, but hardly to all.
+func (cn *conn) roundTrip() time.Duration { return time.Duration(cn.shortest.Load()) }
+
+// noteRoundTrip takes the time of an answer. Only the reader goroutine calls it.
+func (cn *conn) noteRoundTrip(d time.Duration) {
+	if d >= 0 && d < cn.roundTrip() {
+		cn.shortest.Store(int64(d))
+	}
+}

@@ -1,0 +1,32 @@
+package link
+
+import (
+	"context"
+	"time"
+)
+
+// Piece is how many bytes a transfer must move within each timeout. At 4 KiB/s, they take 16 seconds.
+const Piece = 64 << 10
+
+// Allow returns how long a transfer of so many bytes may take, if each Piece gets the timeout.
+func Allow(bytes int, timeout time.Duration) time.Duration {
+	return timeout * time.Duration(max(1, (bytes+Piece-1)/Piece))
+}
+
+type progressKey struct{}
+
+// WithStallTimeout returns a context that ends with cause when a request of the Go client has made no progress for d.
+func WithStallTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stalled := time.AfterFunc(d, func() { cancel(cause) })
+	return context.WithValue(ctx, progressKey{}, func() { stalled.Reset(d) }), func() {
+		stalled.Stop()
+		cancel(nil)
+	}
+}
+
+// ProgressOf returns the function that restarts the timeout of WithStallTimeout, or nil.
+func ProgressOf(ctx context.Context) func() {
+	progress, _ := ctx.Value(progressKey{}).(func())
+	return progress
+}

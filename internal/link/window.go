@@ -1,0 +1,49 @@
+// Package link has the rules for long and narrow network links that the client and the node share.
+package link
+
+import (
+	"context"
+	"time"
+)
+
+// Far is the shortest round trip for which a sender pipelines and a window grows. Below it, CPU and disk set the pace.
+const Far = time.Millisecond
+
+// MaxWindow is the size in bytes up to which a flow control window grows.
+const MaxWindow = 16 << 20
+
+// Gauge finds out whether a flow control window limits a transfer. The zero value is ready to use.
+type Gauge struct {
+	since time.Time
+	bytes int64
+}
+
+// Limits counts bytes that the receiver has processed, and reports whether the window should double. That is the case
+// if a whole window took less than three round trips. So a slow receiver or a narrow link keeps its window.
+func (g *Gauge) Limits(bytes, window int64, roundTrip time.Duration) bool {
+	if roundTrip < Far || window >= MaxWindow {
+		return false
+	}
+	if g.bytes += bytes; g.bytes < window {
+		return false
+	}
+	took := time.Since(g.since)
+	*g = Gauge{since: time.Now()}
+	return took < 3*roundTrip
+}
+
+// Room reports whether there is memory for a window of so many bytes. It must not block.
+type Room func(window int64) bool
+
+type roomKey struct{}
+
+// WithRoom returns a context for Subscribe, Consumer and Queue of the Go client. Their window grows as far as room allows.
+func WithRoom(ctx context.Context, room Room) context.Context {
+	return context.WithValue(ctx, roomKey{}, room)
+}
+
+// RoomOf returns the argument of WithRoom, or nil.
+func RoomOf(ctx context.Context) Room {
+	room, _ := ctx.Value(roomKey{}).(Room)
+	return room
+}
