@@ -33,8 +33,9 @@ import (
 // Limits of the API.
 const (
 	maxReceive       = wire.MaxFilteredBatch + 64<<10 // bytes of one message to the node: the largest batch, or record with its subject and headers
-	streamWindow     = 256 << 10                      // bytes that the client of a call may send before the handler wants them
-	connWindow       = 4 << 20                        // the same for all calls of a connection; gRPC renews it as the bytes arrive
+	streamWindow     = 256 << 10                      // bytes that the client of a call may send before the handler wants them, at first
+	grpcWindow       = 256 << 20                      // what gRPC takes that to be; see window
+	connWindow       = 32 << 20                       // the same for all calls of a connection; gRPC renews it as the bytes arrive
 	handshakeTimeout = 5 * time.Second                // from accept to the client's settings
 	defaultDeadline  = 30 * time.Second               // for calls without one
 	readBuffer       = 4 << 10                        // bytes read ahead of one connection: calls are small
@@ -184,7 +185,7 @@ func New(cfg Config) *Server {
 		grpc.StatsHandler(connEnds{telemetry.ServerHandler()}),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(maxReceive),
-		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticStreamWindowSize(grpcWindow),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.MaxHeaderListSize(16<<10),
 		grpc.ConnectionTimeout(handshakeTimeout),

@@ -21,6 +21,7 @@ import (
 type call struct {
 	state   *quota.Account
 	transit *quota.Account // requests from their first byte until the handler wants the next one, and answers until they are written
+	window  window
 
 	refused chan struct{} // closed when data have found no room
 	why     error         // set before that
@@ -75,9 +76,13 @@ func (c *call) arrives(bytes int) bool {
 	return true
 }
 
-var errLate = status.Errorf(codes.DeadlineExceeded, "the request has not arrived whole within %s", defaultDeadline)
+var errLate = status.Errorf(codes.DeadlineExceeded, "the request has not arrived whole, and has stalled for %s", defaultDeadline)
 
-// receive reads and decodes the next request. take is gRPC's function for that. A nil late never ends the wait.
+// leastArrival is how many bytes of a request must arrive in that time. Several calls may share a narrow link.
+const leastArrival = 8 << 10
+
+// receive reads and decodes the next request. take is gRPC's function for that. At each tick of late, which
+// may be nil, the request must have made progress.
 func (c *call) receive(take func(any) error, request proto.Message, late <-chan time.Time) error {
 	c.transit.Add(-c.request)
 	c.request = 0
@@ -86,18 +91,12 @@ func (c *call) receive(take func(any) error, request proto.Message, late <-chan 
 		return c.why
 	default:
 	}
+	c.window.want()
 	var b body
 	taken := make(chan error, 1)
 	go func() { taken <- take(&b) }() // ends with the call at the latest
-	select {
-	case err := <-taken:
-		if err != nil {
-			return err
-		}
-	case <-c.refused:
-		return c.why
-	case <-late:
-		return errLate
+	if err := c.await(taken, late); err != nil {
+		return err
 	}
 	size := int64(len(b)) + elementBytes*elements(b, request.ProtoReflect().Descriptor())
 	if err := c.transit.Take(size); err != nil {
@@ -108,6 +107,21 @@ func (c *call) receive(take func(any) error, request proto.Message, late <-chan 
 		return badField("request", "cannot be read: %v", err)
 	}
 	return nil
+}
+
+func (c *call) await(taken <-chan error, late <-chan time.Time) error {
+	for before := int64(0); ; before = c.window.position() {
+		select {
+		case err := <-taken:
+			return err
+		case <-c.refused:
+			return c.why
+		case <-late:
+			if c.window.position()-before < leastArrival {
+				return errLate
+			}
+		}
+	}
 }
 
 // elements counts the messages and the elements of lists in an encoded message. Two bytes can encode one.
@@ -148,6 +162,7 @@ func (h connEnds) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	case *stats.InPayload:
 		c := callOf(ctx)
 		c.transit.Add(-int64(s.WireLength) - frameBytes*c.frames.Swap(0))
+		c.window.took(int64(s.WireLength))
 	case *stats.OutPayload:
 		callOf(ctx).transit.Add(int64(s.CompressedLength - s.Length))
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"net"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 )
@@ -27,23 +29,35 @@ type meter struct {
 	inLeft  int    // bytes of the present frame that gRPC has not read
 	opening uint32 // the stream of the last HEADERS that gRPC has read
 
-	outHeader []byte // the beginning of a header whose rest comes with the next write
-	outLeft   int    // bytes of the present payload that gRPC has not written
+	inData, inPadding int     // the frame ends with so many bytes of requests, and then padding
+	inWindow          *window // gets these requests
 
-	mu    sync.Mutex       // guards calls
-	calls map[uint32]*call // by stream
+	out output
+
+	greeted   atomic.Pointer[time.Time] // when the node sent its SETTINGS
+	roundTrip atomic.Int64              // the time until the client acknowledged them
+
+	mu       sync.Mutex        // guards the fields below
+	calls    map[uint32]*call  // by stream
+	grants   map[uint32]uint32 // by stream: window updates that are not sent yet
+	granting bool              // a write will take them
 }
 
 const (
 	prefaceBytes = 24 // before the client's first frame
 	headerBytes  = 9
 
-	frameData    = 0x0
-	frameHeaders = 0x1
-	frameReset   = 0x3
+	frameData         = 0x0
+	frameHeaders      = 0x1
+	frameReset        = 0x3
+	frameSettings     = 0x4
+	frameWindowUpdate = 0x8
+	frameContinuation = 0x9
 
-	flagEndStream = 0x1
-	flagPadded    = 0x8
+	flagEndStream  = 0x1
+	flagAck        = 0x1
+	flagEndHeaders = 0x4
+	flagPadded     = 0x8
 
 	// unusedStream belongs to no call, as those have odd numbers.
 	unusedStream = 2
@@ -51,7 +65,7 @@ const (
 
 func newMeter(c net.Conn, m *quota.Memory) *meter {
 	return &meter{Conn: c, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
-		calls: make(map[uint32]*call)}
+		calls: make(map[uint32]*call), grants: make(map[uint32]uint32)}
 }
 
 func parseHeader(h []byte) (length int, kind, flags byte, stream uint32) {
@@ -66,6 +80,10 @@ func (m *meter) Read(b []byte) (int, error) {
 		}
 	}
 	n, err := m.in.Read(b[:min(len(b), m.inLeft)])
+	end := m.inLeft - m.inPadding
+	if from, to := max(0, end-m.inData), min(n, end); from < to {
+		m.inWindow.read(b[from:to])
+	}
 	m.inLeft -= n
 	return n, err
 }
@@ -76,7 +94,12 @@ func (m *meter) nextFrame() error {
 		return err
 	}
 	length, kind, flags, stream := parseHeader(h)
+	m.inData, m.inPadding, m.inWindow = 0, 0, nil
 	switch kind {
+	case frameSettings:
+		if at := m.greeted.Load(); at != nil && flags&flagAck != 0 {
+			m.roundTrip.CompareAndSwap(0, int64(time.Since(*at)))
+		}
 	case frameHeaders:
 		m.opening = stream
 	case frameReset:
@@ -92,30 +115,15 @@ func (m *meter) nextFrame() error {
 		if c := m.call(stream); c != nil && !c.arrives(data) {
 			// gRPC drops data of an unknown stream. It has to see them, or the connection would lose its window.
 			binary.BigEndian.PutUint32(h[5:], unusedStream)
+		} else if c != nil {
+			if m.inData, m.inWindow = data, &c.window; data < length {
+				m.inPadding = length - data - 1
+				m.grant(stream, int64(length-data))
+			}
 		}
 	}
 	m.inLeft = headerBytes + length
 	return nil
-}
-
-func (m *meter) Write(b []byte) (int, error) {
-	for rest := b; len(rest) > 0; {
-		payload := min(len(rest), m.outLeft)
-		rest, m.outLeft = rest[payload:], m.outLeft-payload
-		header := min(len(rest), headerBytes-len(m.outHeader))
-		m.outHeader, rest = append(m.outHeader, rest[:header]...), rest[header:]
-		if len(m.outHeader) < headerBytes {
-			break
-		}
-		length, kind, flags, stream := parseHeader(m.outHeader)
-		m.outHeader, m.outLeft = m.outHeader[:0], length
-		if kind == frameReset || kind == frameHeaders && flags&flagEndStream != 0 {
-			m.end(stream)
-		} else if c := m.call(stream); c != nil && kind == frameData {
-			c.transit.Add(-int64(length))
-		}
-	}
-	return m.Conn.Write(b)
 }
 
 // Close also gives back what the calls have.
@@ -129,6 +137,7 @@ func (m *meter) Close() error {
 // begin counts the call whose HEADERS gRPC has just read, if there is room for so many bytes.
 func (m *meter) begin(bytes int64) (*call, error) {
 	c := &call{state: m.state.Part(), transit: m.transit.Part(), refused: make(chan struct{})}
+	c.window = window{meter: m, stream: m.opening, room: c.state, size: streamWindow, granted: streamWindow, grantedAt: time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.calls) < freeCalls {
@@ -152,6 +161,7 @@ func (m *meter) end(stream uint32) {
 	defer m.mu.Unlock()
 	if c := m.calls[stream]; c != nil {
 		delete(m.calls, stream)
+		delete(m.grants, stream)
 		c.state.Close()
 		c.transit.Close()
 	}

@@ -43,7 +43,7 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 				began := time.Now()
 				err := s.authenticate(ctx, method)
 				if err == nil {
-					err = callOf(ctx).receive(take, request.(proto.Message), time.After(defaultDeadline))
+					err = callOf(ctx).receive(take, request.(proto.Message), time.Tick(defaultDeadline))
 				}
 				if err = s.status(method, nil, err); err != nil {
 					s.observe(ctx, method, began, err)

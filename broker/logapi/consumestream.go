@@ -15,11 +15,18 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// window is how many bytes the nodes may send ahead to the client of one ConsumeStream.
+// window is how many bytes the nodes may send ahead to the client of one ConsumeStream, at first.
 const window = 256 << 10
+
+// roomIn lets the window grow while the account has memory to spare. That happens if the records come from a distant node.
+func roomIn(state *quota.Account) link.Room {
+	grown := state.Part()
+	return func(size int64) bool { return grown.TakeSpare(max(0, size-window-grown.Held())) }
+}
 
 // About how many bytes a ConsumeStream keeps.
 const (
@@ -96,7 +103,7 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	defer c.Close()
 	defer cancel()
 	f := newFeed(first.request.Credit)
-	from, err := s.open(ctx, c, first.request, f, transit, reading.Go)
+	from, err := s.open(link.WithRoom(ctx, roomIn(state)), c, first.request, f, transit, reading.Go)
 	if err != nil {
 		return err
 	}

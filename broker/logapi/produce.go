@@ -86,7 +86,7 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.
 
 // mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
 const (
-	mostUnansweredBytes = 4 << 20
+	mostUnansweredBytes = 12 << 20
 	mostUnanswered      = 16 << 10
 )
 

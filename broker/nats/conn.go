@@ -389,11 +389,11 @@ func (c *conn) look(now time.Time, l *Limits) {
 		c.lookAtRoute(now)
 	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
 		c.drop(ClosedHandshake, "the client did not say who it is")
-	case c.out.Stuck(now, l.Slow):
+	case c.out.Stuck(now, 2*l.Slow): // the kernel wakes a writer only when the client has taken 128 KiB
 		c.drop(ClosedUnread, "the client does not read what it gets")
 	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
 		c.drop(ClosedFrame, "a message has not arrived whole")
-	case silent > l.Idle:
+	case silent > l.Idle && now.Sub(c.out.Crept()) > l.Idle: // on a narrow link, the PING waits behind messages
 		c.say("-ERR 'Stale Connection'\r\n")
 		c.drop(ClosedIdle, "the client was silent for too long")
 	case silent > l.Idle/2 && c.pinged.CompareAndSwap(false, true):

@@ -153,7 +153,7 @@ func (e *events) event(fields func([]byte) []byte) error {
 		e.buffer = b
 	}
 	e.start()
-	e.allowTime()
+	e.allowTime(len(b))
 	if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline of allowed
 		_ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime))
 		return context.Cause(e.call)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,12 +18,16 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// bodyTime is how long the body of a request may take to arrive.
+// bodyTime is how long each link.Piece of a request body may take to arrive.
 const bodyTime = time.Minute
+
+// writePiece is how many bytes of an answer one write has, at most. The kernel buffers about as many.
+const writePiece = 256 << 10
 
 // exchange is one request with its answer.
 type exchange struct {
@@ -33,6 +38,7 @@ type exchange struct {
 	w    http.ResponseWriter
 	r    *http.Request
 	held *quota.Account // the body and the answer
+	sent int            // bytes of the answer
 
 	ctx   context.Context // for calls; has the client's token
 	path  []string        // the values of the names in the route's path
@@ -70,12 +76,17 @@ type body struct {
 	x        *exchange
 	from     io.Reader
 	tooLarge error
+	arrived  int // bytes since the deadline was set
 }
 
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
 	if full := b.x.held.Take(2 * int64(n)); full != nil { // the bytes, and the records that are made of them
 		return 0, full
+	}
+	if b.arrived += n; b.arrived >= link.Piece && err == nil {
+		b.arrived = 0
+		_ = b.x.conn.SetReadDeadline(time.Now().Add(bodyTime))
 	}
 	_, large := errors.AsType[*http.MaxBytesError](err)
 	switch {
@@ -84,7 +95,7 @@ func (b *body) Read(p []byte) (int, error) {
 	case large:
 		return 0, b.tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("the body has not arrived within %s", prose.Duration(bodyTime)))
+		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("neither the rest of the body nor 64 KiB of it have arrived within %s", prose.Duration(bodyTime)))
 	}
 	return 0, malformed("the body has not arrived whole: %v", err)
 }
@@ -101,14 +112,14 @@ func (x *exchange) value(method string) ([]byte, error) {
 	return io.ReadAll(from)
 }
 
-// allowTime gives the client time to take the next part of the answer. Package web counts its own time from the beginning of the request.
-func (x *exchange) allowTime() {
-	_ = x.conn.SetWriteDeadline(time.Now().Add(x.env.Config().SlowConsumerTimeout))
+// allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
+func (x *exchange) allowTime(bytes int) {
+	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, x.env.Config().SlowConsumerTimeout)))
 }
 
 // begin sends the header of the answer.
 func (x *exchange) begin(status int, contentType string) {
-	x.allowTime()
+	x.allowTime(0)
 	if contentType != "" {
 		x.w.Header().Set("Content-Type", contentType)
 	}
@@ -118,7 +129,7 @@ func (x *exchange) begin(status int, contentType string) {
 // answer sends an object as one line of JSON.
 func (x *exchange) answer(status int, object any) {
 	x.begin(status, "application/json")
-	_, _ = x.w.Write(jsonLine(object)) // the client may have gone
+	_ = x.send(jsonLine(object)) // the client may have gone
 }
 
 // jsonLine encodes an object, with a newline after it.
@@ -128,6 +139,20 @@ func jsonLine(object any) []byte {
 	enc.SetEscapeHTML(false) // filters have >
 	_ = enc.Encode(object)   // all objects of this package encode
 	return line.Bytes()
+}
+
+// send writes a part of the answer. Its deadline includes the time for the bytes before it that the kernel may still hold.
+func (x *exchange) send(b []byte) error {
+	for piece := range slices.Chunk(b, writePiece) {
+		before := x.sent
+		if x.sent += len(piece); x.sent/link.Piece > before/link.Piece {
+			x.allowTime(min(x.sent, writePiece))
+		}
+		if err := x.write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // write sends a part of the answer, and counts it as memory until the client has taken it.

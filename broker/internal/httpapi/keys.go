@@ -82,7 +82,7 @@ func getKey(x *exchange) error {
 		h.Set("Content-Disposition", "attachment") // with the type and the headers of package web: a browser never shows or runs a value
 		h.Set("Content-Length", strconv.Itoa(len(e.Value)))
 		x.begin(http.StatusOK, "application/octet-stream")
-		_, _ = x.w.Write(e.Value) // the client may have gone
+		_ = x.send(e.Value) // the client may have gone
 	}
 	return nil
 }

@@ -67,6 +67,7 @@ func publishLines(x *exchange) error {
 	defer late.Stop()
 	u := new(upload)
 	read := func(context.Context) error { // only for a client that the node has accepted
+		late.Stop() // the body has its own deadline
 		from, err := x.body(mostLinesBytes, "send the lines in several requests")
 		if err == nil {
 			u.lines, err = parseLines(from, given, x.trace(), x.held)

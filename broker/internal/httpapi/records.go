@@ -58,7 +58,7 @@ func readRange(x *exchange) error {
 	var line []byte
 	for _, r := range records {
 		line = appendRecord(line[:0], r)
-		if x.write(line) != nil {
+		if x.send(line) != nil {
 			break // the client has gone, and gets no end of the body
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/internal/link"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 	readAhead = 5
 	// idleTime is the least time for which a known client may send nothing. Kafka's clients have no ping, and expect this time.
 	idleTime = 10 * time.Minute
-	// writePiece is how many bytes a client must take within SlowConsumerTimeout.
+	// writePiece is how many bytes one write has, at most.
 	writePiece = 256 << 10
 )
 
@@ -185,8 +186,9 @@ func (c *conn) write() {
 }
 
 func (c *conn) send(frame []byte) error {
+	allowed := link.Allow(min(len(frame), writePiece), c.door.Config().SlowConsumerTimeout)
 	for len(frame) > 0 {
-		_ = c.socket.SetWriteDeadline(time.Now().Add(c.door.Config().SlowConsumerTimeout))
+		_ = c.socket.SetWriteDeadline(time.Now().Add(allowed))
 		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			c.door.Closures[base.ClosedConsumer].Add(1)

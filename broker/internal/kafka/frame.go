@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/internal/link"
 )
 
 // frame reads the fields of a request from its connection. Integers are big-endian. After the first error, all results are zero.
@@ -49,10 +50,14 @@ func (f *frame) renew() {
 	}
 }
 
-// fill reads len(b) bytes.
+// fill reads len(b) bytes. Each link.Piece of them gets FrameTimeout.
 func (f *frame) fill(b []byte) []byte {
-	if f.has(len(b)) {
-		f.arrived(io.ReadFull(f.conn.in, b))
+	for rest := b; f.has(len(rest)); f.renew() {
+		n, err := io.ReadAtLeast(f.conn.in, rest, min(len(rest), link.Piece))
+		f.arrived(n, err)
+		if rest = rest[n:]; len(rest) == 0 {
+			break
+		}
 	}
 	if f.err != nil {
 		clear(b)

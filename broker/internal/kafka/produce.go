@@ -26,6 +26,8 @@ const (
 	itemCost = 512
 	// leastProduceTime is how long the door waits for the log, if the client asks for less. Some send 0.
 	leastProduceTime = 5 * time.Second
+	// slowBatch is how long a batch may arrive before the request gets more time.
+	slowBatch = 10 * time.Millisecond
 )
 
 // producing is a Produce request. The door reads it field by field, and hands each batch to the log before it reads the next one. So a large
@@ -36,7 +38,8 @@ type producing struct {
 	finder
 	frame   *frame
 	ctx     context.Context // ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
-	refusal error           // of the whole request
+	cancel  context.CancelFunc
+	refusal error // of the whole request
 	resp    kmsg.ProduceResponse
 	stored  []storing // one for each partition of resp
 }
@@ -60,8 +63,7 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	if acks < -1 || acks > 1 {
 		p.refusal = refused(kerr.InvalidRequiredAcks, "acks is %d. Use all, 1 or 0.", acks)
 	}
-	var cancel context.CancelFunc
-	p.ctx, cancel = context.WithTimeout(c.door.open, min(max(timeout, leastProduceTime), base.RequestTimeout))
+	p.allow(min(max(timeout, leastProduceTime), base.RequestTimeout))
 	for topics := f.length(); topics > 0 && f.err == nil; topics-- {
 		p.readTopic()
 	}
@@ -69,7 +71,7 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	f.skip(f.left)
 	meter := c.meter
 	finish := func() ([]byte, bool) {
-		defer cancel()
+		defer p.cancel()
 		failed := p.await(meter)
 		if acks == 0 && failed != nil { // a client that gets no answers notices an error only by the end of its connection
 			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage)
@@ -84,6 +86,20 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 		c.answers <- answer{finish: finish, held: c.held}
 	}
 	return answer{finish: finish}, f.err
+}
+
+// allow has the request end after d.
+func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeout(p.door.open, d) }
+
+// receive reads a batch. If that takes long, the time does not count for the request: the link is narrow.
+func (p *producing) receive(into []byte) []byte {
+	began := time.Now()
+	if p.frame.fill(into); time.Since(began) > slowBatch {
+		deadline, _ := p.ctx.Deadline()
+		p.cancel()
+		p.allow(deadline.Sub(began))
+	}
+	return into
 }
 
 func (p *producing) readTopic() {
@@ -124,7 +140,7 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 		return storing{err: cmp.Or(s.err, errUnfinished)}
 	}
 	defer p.held.Add(-int64(size))
-	packed := f.fill(byteslice.Get(size))
+	packed := p.receive(byteslice.Get(size))
 	defer byteslice.Put(packed)
 	if f.err != nil {
 		return storing{err: errUnfinished}

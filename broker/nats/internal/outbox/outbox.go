@@ -23,6 +23,7 @@ type Box struct {
 	writing int                          // bytes that are being written
 	counted int64                        // bytes that the node counts for this connection
 	began   time.Time                    // when writing the present part began; zero: nothing is being written
+	crept   time.Time                    // see Crept
 	slowed  bool                         // the node itself has held back a part since the box was last empty
 	ended   bool                         // nothing can be added any more
 	roomy   map[chan<- struct{}]struct{} // wait until little is left
@@ -151,6 +152,9 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
 // written notes that so many bytes of a write are left. It returns how many wait altogether.
 func (b *Box) written(left int) int {
 	b.mu.Lock()
+	if time.Since(b.began) > hopeless {
+		b.crept = time.Now()
+	}
 	b.writing, b.began = left, time.Time{}
 	waits := int64(len(b.bytes) + left)
 	b.slowed = b.slowed && waits > 0
@@ -188,6 +192,13 @@ func (b *Box) Stuck(now time.Time, most time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !b.began.IsZero() && now.Sub(b.began) > most
+}
+
+// Crept returns when a write last ended that had to wait long. So the client was reading then.
+func (b *Box) Crept() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.crept
 }
 
 // Stop takes no more output. The writing goroutine sends what is there, and ends.
