@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidewire/tidewire/archive"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -407,7 +408,7 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	if _, gone := j.gone.Load(j.stream.ID); gone {
 		return nil, nil
 	}
-	reading, cancel := context.WithTimeoutCause(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
+	reading, cancel := link.WithStallTimeout(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
 	defer cancel()
 	got, err := j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
 	for err == nil && got.Stream == j.stream.ID && got.Next <= from && from < j.part.End { // the replica lags

@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/saved"
@@ -462,9 +463,11 @@ func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context,
 		if err != nil {
 			return err
 		}
-		call, cancel := context.WithTimeout(ctx, restoreTimeout)
-		err = ask(call, conn)
-		cancel()
+		asked := time.Now()
+		err = ask(ctx, conn)
+		if status.Code(err) == codes.Unavailable && time.Since(asked) > silentNode { // the request was on its way over a narrow link
+			began = time.Now()
+		}
 		if err != nil && ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -510,7 +513,7 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 		})
 	}
 	if t.conn == nil {
-		t.conn, err = t.cn.proof.dialAdmin(t.addresses[t.at%len(t.addresses)])
+		t.conn, err = t.cn.proof.dialAdmin(t.addresses[t.at%len(t.addresses)], copyOptions(max(t.cn.timeout, restoreTimeout))...)
 	}
 	return t.conn, err
 }
@@ -536,7 +539,7 @@ func (t *restoreTarget) close() {
 
 // Last implements backup.Target.
 func (t *restoreTarget) Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error) {
-	ctx, cancel := t.cn.request(ctx)
+	ctx, cancel := link.WithStallTimeout(ctx, max(t.cn.timeout, restoreTimeout), context.DeadlineExceeded)
 	defer cancel()
 	got, err := t.client.FetchRuns(ctx, stream, uint32(partition), end-1)
 	if errors.Is(err, client.ErrDataLoss) { // the partition ends with a gap

@@ -196,7 +196,7 @@ func (p *proof) admin(ctx context.Context, address string, f func(context.Contex
 }
 
 // dialAdmin returns a connection to the admin API at address. It connects with the first request.
-func (p *proof) dialAdmin(address string) (*grpc.ClientConn, error) {
+func (p *proof) dialAdmin(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
 	if p != nil {
 		options = []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.tls(address, "h2")))}
@@ -207,7 +207,7 @@ func (p *proof) dialAdmin(address string) (*grpc.ClientConn, error) {
 	if localname.Is(address) { // other addresses keep the dialer of gRPC, which can use a proxy
 		options = append(options, grpc.WithContextDialer(localname.Dial))
 	}
-	return grpc.NewClient("passthrough:///"+address, options...)
+	return grpc.NewClient("passthrough:///"+address, append(options, more...)...)
 }
 
 // get returns the text at a path of a node, and the answer, whose body is closed.

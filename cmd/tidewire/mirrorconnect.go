@@ -215,9 +215,7 @@ func (n anyNode) Invoke(ctx context.Context, method string, request, answer any,
 		if conn, err = n.nodes.connection(ctx); err != nil {
 			return err
 		}
-		call, cancel := context.WithTimeout(ctx, max(n.nodes.cn.timeout, restoreTimeout))
-		err = conn.Invoke(call, method, request, answer, options...)
-		cancel()
+		err = conn.Invoke(ctx, method, request, answer, options...)
 		if c := status.Code(err); c != codes.Unavailable && c != codes.DeadlineExceeded || ctx.Err() != nil {
 			break
 		}

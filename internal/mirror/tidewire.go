@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -113,7 +114,7 @@ func (s *tidewireSource) passLoss(ctx context.Context, partition int, from uint6
 
 // read does what Source.Read does, in the stream with this name and id.
 func (c *Cluster) read(ctx context.Context, name string, id uint64, partition int, from, end uint64) ([]wire.Run, uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	ctx, cancel := link.WithStallTimeout(ctx, requestTime, context.DeadlineExceeded)
 	defer cancel()
 	got, err := c.Client.FetchRuns(ctx, name, uint32(partition), from)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {

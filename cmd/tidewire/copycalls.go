@@ -1,0 +1,49 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+const (
+	// silentNode is longer than the keepalive of copyOptions takes to find a silent node.
+	silentNode = 40 * time.Second
+	// copiesAtOnce is how many partitions share the link.
+	copiesAtOnce = 4
+)
+
+// copyOptions returns the options for a connection on which a restore or a mirror sends records.
+//
+// On a narrow link, a large request takes minutes. So it has no deadline that the node knows of: the node then limits
+// the time after the request has arrived, and the keepalive finds a silent node.
+func copyOptions(timeout time.Duration) []grpc.DialOption {
+	limit := func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		call, cancel := copyContext(ctx, proto.Size(request.(proto.Message)), timeout)
+		defer cancel()
+		err := invoke(call, method, request, answer, conn, options...)
+		switch {
+		case status.Code(err) != codes.Canceled || ctx.Err() != nil:
+			return err
+		case call.Err() != nil:
+			return status.FromContextError(context.DeadlineExceeded).Err()
+		}
+		return status.Error(codes.Unavailable, "the connection was closed, because another call had failed")
+	}
+	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(limit),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 15 * time.Second})}
+}
+
+func copyContext(ctx context.Context, bytes int, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if allowed := link.Allow(copiesAtOnce*bytes, timeout); allowed > timeout {
+		return link.WithStallTimeout(ctx, allowed, context.DeadlineExceeded)
+	}
+	return context.WithTimeout(ctx, timeout)
+}
