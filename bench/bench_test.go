@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/tidewire/tidewire/bench/internal/finetimer"
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -88,10 +89,10 @@ func TestLatencyCountsFromTheIntendedTime(t *testing.T) {
 	cfg := PublishConfig{Rate: 1000, Connections: 1, Warmup: 5 * time.Millisecond}
 	s := newSender(nil, &cfg, 0)
 	var err error
-	if s.timer, err = newTimer(); err != nil {
+	if s.timer, err = finetimer.New(); err != nil {
 		t.Fatal(err)
 	}
-	defer s.timer.close()
+	defer s.timer.Close()
 	s.clock = clock{time.Now().Add(-50 * time.Millisecond)} // the run began 50 ms ago, and nothing was sent yet
 	for i := range uint64(50) {
 		began, measure, over := s.next(t.Context(), i, 0)

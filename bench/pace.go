@@ -3,6 +3,8 @@ package bench
 import (
 	"context"
 	"time"
+
+	"github.com/tidewire/tidewire/bench/internal/finetimer"
 )
 
 // pacer computes the planned send time of each record: at rate r, record i is due i/r after the start.
@@ -27,12 +29,12 @@ type clock struct{ began time.Time }
 func (c clock) now() int64 { return int64(time.Since(c.began)) }
 
 // sleepUntil waits until the clock reaches t or ctx ends.
-func (c clock) sleepUntil(ctx context.Context, timer *timer, t int64) {
+func (c clock) sleepUntil(ctx context.Context, timer *finetimer.Timer, t int64) {
 	for ctx.Err() == nil {
 		left := time.Duration(t - c.now())
 		if left <= 0 {
 			return
 		}
-		timer.sleep(min(left, 100*time.Millisecond)) // short, to notice soon that ctx has ended
+		timer.Sleep(min(left, 100*time.Millisecond)) // short, to notice soon that ctx has ended
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/bench/internal/finetimer"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -136,10 +137,10 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		s.keys, s.firstKey, s.values = keys, uint64(i)*uint64(len(keys))/uint64(len(senders)), values.share(i, len(senders))
 		if cfg.Rate > 0 {
 			var err error
-			if s.timer, err = newTimer(); err != nil {
+			if s.timer, err = finetimer.New(); err != nil {
 				return nil, err
 			}
-			defer s.timer.close()
+			defer s.timer.Close()
 		}
 	}
 	began, before := clock{time.Now()}, cfg.Progress.Load()
@@ -232,7 +233,7 @@ type sender struct {
 	cfg      *PublishConfig
 	clock    clock
 	pacer    pacer
-	timer    *timer // nil without a rate
+	timer    *finetimer.Timer // nil without a rate
 	window   *window
 	values   values
 	keys     [][]byte

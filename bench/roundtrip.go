@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/bench/internal/finetimer"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -91,10 +92,10 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	}
 	defer route.Close()
 	t := &roundTripRun{cfg: &cfg, run: uint64(time.Now().UnixNano()), pacer: newPacer(cfg.Rate, 0, 1), keys: keys(cfg.Keys)}
-	if t.timer, err = newTimer(); err != nil {
+	if t.timer, err = finetimer.New(); err != nil {
 		return nil, err
 	}
-	defer t.timer.close()
+	defer t.timer.Close()
 	t.values = newValues(cfg.Size, t.run, false)
 	t.clock = clock{time.Now()}
 	t.total = uint64((cfg.Warmup + cfg.Duration).Seconds() * cfg.Rate)
@@ -173,7 +174,7 @@ type roundTripRun struct {
 	cfg         *RoundTripConfig
 	clock       clock
 	pacer       pacer
-	timer       *timer
+	timer       *finetimer.Timer
 	keys        [][]byte
 	values      *values
 	run         uint64 // identifies the records of this run

@@ -52,6 +52,8 @@ type Spec struct {
 	Keys     int  `json:"keys,omitempty"`     // records take turns on so many keys
 	Group    bool `json:"group,omitempty"`    // a round trip ends at a consumer group
 	Neighbor bool `json:"neighbor,omitempty"` // the second stream takes batches at full speed during the load
+
+	Apart time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
 }
 
 // selected returns how many records a replay must find.

@@ -266,6 +266,13 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if c.Spec.Apart > 0 {
+		if err := separate(ctx, nodes, c.Spec.Apart); err != nil {
+			return err
+		}
+	}
 	s, err := startServer(ctx, system, dir, nodes)
 	if err != nil {
 		return err

@@ -58,9 +58,10 @@ func (j *jetStream) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if len(nodes) > 1 { // the server's name is its address, which dialLeader uses
 		var routes []string
 		for _, other := range nodes {
-			routes = append(routes, strconv.Quote("nats://"+other.peers))
+			routes = append(routes, strconv.Quote("nats://"+other.via(other.peers)))
 		}
-		text += fmt.Sprintf("server_name: %q\ncluster { name: bench, listen: %q, routes: [%s] }\n", n.address, n.peers, strings.Join(routes, ", "))
+		text += fmt.Sprintf("server_name: %q\ncluster { name: bench, listen: %q, advertise: %q, routes: [%s] }\n",
+			n.address, n.peers, n.via(n.peers), strings.Join(routes, ", "))
 	}
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return nil, err

@@ -77,6 +77,7 @@ type node struct {
 	address string // for clients
 	peers   string // for other nodes, if the system uses another address for them; empty for a single node
 	helper  string // for the helper of a single node, if the system has one
+	far     bool   // other nodes reach it with a delay; see via
 }
 
 var systems = []System{

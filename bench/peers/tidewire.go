@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
@@ -36,8 +37,11 @@ func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if len(nodes) > 1 {
 		cmd.Env = append(cmd.Env, "TIDEWIRE_CLUSTER_SECRET=known to the nodes of a benchmark alone")
 	}
+	if n := nodes[i]; n.far {
+		cmd.Args = append(cmd.Args, "--advertise", n.via(n.address))
+	}
 	if i > 0 {
-		cmd.Args = append(cmd.Args, "--join", nodes[0].address)
+		cmd.Args = append(cmd.Args, "--join", nodes[0].via(nodes[0].address))
 	}
 	if t.profiled {
 		cmd.Env = append(cmd.Env, "TIDEWIRE_TELEMETRY_PPROF=true")
@@ -81,6 +85,9 @@ func (tidewire) Publisher(ctx context.Context, address string, spec Spec) (bench
 		return newGetter(ctx, address, spec.InFlight)
 	}
 	options := []client.Option{client.WithMaxBatchRecords(spec.Batch)}
+	if spec.Apart > 0 {
+		options = append(options, client.WithDialer(dialNear))
+	}
 	if spec.Compress {
 		options = append(options, client.WithCompression())
 	}
@@ -159,7 +166,7 @@ func (tidewire) leader(ctx context.Context, address string) (string, error) {
 	}
 	for _, st := range streams {
 		if st.Name == subject && st.Partitions[0].LeaderAddress != "" {
-			return st.Partitions[0].LeaderAddress, nil
+			return strings.Replace(st.Partitions[0].LeaderAddress, farHost, nearHost, 1), nil
 		}
 	}
 	return "", fmt.Errorf("no node leads %s", subject)

@@ -1,4 +1,4 @@
-package bench
+package finetimer
 
 import (
 	"fmt"
@@ -9,30 +9,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// timer lets one goroutine sleep for an exact time. Go's own timers are up to a millisecond late in an idle process.
+// Timer lets one goroutine sleep for an exact time. Go's own timers are up to a millisecond late in an idle process.
 //
 // It is a timerfd in Go's network poller, so a sleeper needs no thread. A goroutine in nanosleep(2) keeps its processor
 // until the runtime takes it back, and a few of those starve the goroutines that send records and read acks.
-type timer struct {
+type Timer struct {
 	file *os.File
 	conn syscall.RawConn
 }
 
-func newTimer() (*timer, error) {
+// New returns a timer. The caller must close it.
+func New() (*Timer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("create a timer: %w", err)
 	}
-	t := &timer{file: os.NewFile(uintptr(fd), "timer")}
+	t := &Timer{file: os.NewFile(uintptr(fd), "timer")}
 	if t.conn, err = t.file.SyscallConn(); err != nil {
-		t.close()
+		t.Close()
 		return nil, err
 	}
 	return t, nil
 }
 
-// sleep waits for d, which must be positive. It may return early.
-func (t *timer) sleep(d time.Duration) {
+// Sleep waits for d, which must be positive. It may return early.
+func (t *Timer) Sleep(d time.Duration) {
 	set := false
 	_ = t.conn.Read(func(fd uintptr) (done bool) { // fails only after close
 		if set {
@@ -43,4 +44,5 @@ func (t *timer) sleep(d time.Duration) {
 	})
 }
 
-func (t *timer) close() { _ = t.file.Close() }
+// Close frees the timer.
+func (t *Timer) Close() { _ = t.file.Close() }

@@ -1,0 +1,2 @@
+// Package finetimer sleeps more exactly than package time does.
+package finetimer
