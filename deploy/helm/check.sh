@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Lints the chart, and lets a real API server check what it renders: unknown fields, wrong values, ports and mounts that do not exist. The settings
-# are checked by tidewire itself. Takes about 15 seconds, and needs root for a network of its own.
+# are checked by tidewire itself. Then nodes.sh runs them. Takes about 30 seconds, and needs root for a network of its own.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 if [ -z "${TW_CHECK_DIR:-}" ]; then
-	PATH=$root/build:$(../tools/path helm kubectl kube-apiserver etcd)
+	PATH=$root/build:$(../tools/path helm kubectl kube-apiserver etcd kcat)
 	dir=$(mktemp -d /tmp/tw-check.XXXX)
 	trap 'rm -rf "$dir"' EXIT
 	TW_CHECK_DIR=$dir unshare --net --pid --fork --kill-child --mount-proc "$PWD/check.sh"
+	./nodes.sh
 	exit
 fi
 
@@ -50,6 +51,10 @@ grep -q -F 'config/$(POD_NAME).yaml' "$work/everything.yaml" || fail "with zone.
 ! grep -q TIDEWIRE_NODE_ZONE "$work/everything.yaml" || fail "the environment overrides zone.pods"
 zones=$(awk '/^  everything-tidewire-[0-9]+.yaml:/ { printf " %d:", pod++ } /^    node.zone:/ { printf "%s", $2 }' "$work/everything.yaml")
 [ "$zones" = ' 0:"eu-1a" 1:"2" 2: 3:"eu-1a" 4:' ] || fail "zone.pods gives the pods these zones:$zones"
+
+for wrong in 'addresses={a:1,b:1}' 'addresses={a:1,a:1,b:1}' 'addresses={a,b,c}' 'natsAddresses={a:1,b:1,c:1}'; do
+	! helm template tidewire tidewire --set "external.$wrong" >/dev/null 2>&1 || fail "the chart accepts external.$wrong"
+done
 
 # job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
 job_of() {

@@ -204,8 +204,10 @@ within 120 kubectl exec tidewire-0 -- tidewire cluster status --wait 1s
 tidewire sub load --server tidewire.default.svc --from first --count "$(cat published)" | cmp - got || fail "records are lost with the disk"
 
 say "a second release in the same namespace, and certificates"
+export MACHINE=10.240.0.1
 guide "Certificates" "Uninstall"
-[ "$(tidewire cluster status --certs certs -o json | jq -r .id)" != "$began" ] || fail "two releases are one cluster"
+second=$(tidewire cluster status --server secure-tidewire.default.svc --certs certs -o json | jq -r .id)
+[ "$second" != "$began" ] || fail "two releases are one cluster"
 
 say "with certificates a pod waits too, but not for an uninstall"
 take_down secure-tidewire-0

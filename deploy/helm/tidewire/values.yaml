@@ -8,7 +8,8 @@ image:
   pullSecrets: []        # names of secrets
 
 # Settings of the nodes, as in a configuration file (docs/reference/configuration.md). The chart itself sets listen, admin.listen, advertise, data,
-# certs, join, cluster.nodes and node.zone. A change restarts one node after the other.
+# certs, join, cluster.nodes, node.zone and the external addresses, and adds the names of the service to console.hosts.
+# A change restarts one node after the other.
 config: {}
 #  limits:
 #    max-requests: 512
@@ -37,6 +38,13 @@ nats:
 
 service:
   type: ClusterIP
+  annotations: {}
+
+# For clients outside Kubernetes: each pod gets its own service, and advertises an address that you point at it.
+external:
+  addresses: []          # host:port of pod 0, pod 1 and so on. A change restarts the pods, so list spare ones if you plan to scale
+  natsAddresses: []      # the same for NATS clients, with other ports
+  type: LoadBalancer     # NodePort: the ports of the addresses are the node ports. ClusterIP: for your own TCP proxy
   annotations: {}
 
 # How strictly the scheduler spreads the nodes: required, preferred or none.

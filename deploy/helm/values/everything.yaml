@@ -8,6 +8,11 @@ clusterSecret: own
 tls: {secret: certs, clientSecret: client}
 nats: {enabled: true}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
+external:
+  addresses: [example.org:30420, example.org:30421, example.org:30422, 192.0.2.1:30423, "[2001:db8::1]:30424", example.org:30425]
+  natsAddresses: [example.org:30220, example.org:30221, example.org:30222, example.org:30223, example.org:30224]
+  type: NodePort
+  annotations: {example.org/internal: "false"}
 spread: {hosts: required, zones: required}
 zone: {from: "metadata.annotations['example.org/zone']", pods: [eu-1a, "2", "", eu-1a]}
 startupSeconds: 600

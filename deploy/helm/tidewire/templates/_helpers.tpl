@@ -36,11 +36,20 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- /* the file tidewire.yaml: the settings of the user, and those of the chart */}}
 {{- define "tidewire.config" -}}
 {{- $config := deepCopy .Values.config -}}
-{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" "node.zone" }}
+{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" "node.zone" "advertise-external" "listen-external" "nats.advertise-external" "nats.listen-external" }}
 {{- $parts := splitList "." . -}}
 {{- $at := $config -}}
 {{- if eq (len $parts) 2 }}{{ $at = get $config (first $parts) | default dict }}{{ end -}}
 {{- if or (hasKey $config .) (hasKey $at (last $parts)) }}{{ fail (printf "config: leave out %s: the chart sets it" .) }}{{ end -}}
+{{- end -}}
+{{- if not .Values.tls.secret }}
+{{- /* Without certificates, a node serves HTTP only under the names that it knows. */ -}}
+{{- $name := include "tidewire.name" . -}}
+{{- $service := printf "%s.%s" $name .Release.Namespace -}}
+{{- $console := get $config "console" | default dict -}}
+{{- $hosts := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") (get $config "console.hosts") (get $console "hosts") -}}
+{{- if not (unset $console "hosts") }}{{ $_ := unset $config "console" }}{{ end -}}
+{{- $_ := set $config "console.hosts" (without (compact $hosts) "none" | join ",") -}}
 {{- end -}}
 {{- toYaml $config -}}
 {{- end }}

@@ -57,7 +57,7 @@ containers:
   - name: tidewire
     image: {{ include "tidewire.image" . }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
-    args: [server, --config, "/etc/tidewire/config/{{ if $zone.pods }}$(POD_NAME){{ else }}tidewire{{ end }}.yaml", --advertise, "$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:7420"]
+    args: [server, --config, "/etc/tidewire/config/{{ if or $zone.pods (.Values.external).addresses }}$(POD_NAME){{ else }}tidewire{{ end }}.yaml", --advertise, "$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:7420"]
     env:
       - name: POD_NAME
         valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -74,6 +74,12 @@ containers:
       - {name: admin, containerPort: 7421}
       {{- if .Values.nats.enabled }}
       - {name: nats, containerPort: 4222}
+      {{- end }}
+      {{- if (.Values.external).addresses }}
+      - {name: tidewire-ext, containerPort: 7430}
+      {{- end }}
+      {{- if (.Values.external).natsAddresses }}
+      - {name: nats-ext, containerPort: 4230}
       {{- end }}
     {{- if $wait }}
     # The node keeps working until the cluster can do without it. It asks the pods that stay. If no pod stays, as in an uninstall, the name of the

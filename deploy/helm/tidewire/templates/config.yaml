@@ -22,13 +22,23 @@ data:
   # cluster.nodes changes with the number of replicas. That restarts nothing: only new nodes need the list.
   tidewire.yaml: |
     {{- include "tidewire.file" . | nindent 4 }}
-  {{- /* The pods of a StatefulSet differ only in their names. So with zone.pods, each has a file of its own. */}}
-  {{- with $zones := (.Values.zone).pods }}
+  {{- /* The pods of a StatefulSet differ only in their names. So with zone.pods or external.addresses, each has a file of its own. */}}
+  {{- $zones := (.Values.zone).pods | default list }}
+  {{- $external := (include "tidewire.external" . | fromJson).pods }}
+  {{- if or $zones $external }}
   {{- range $i := until (int $.Values.replicas) }}
   {{ include "tidewire.name" $ }}-{{ $i }}.yaml: |
     {{- include "tidewire.file" $ | nindent 4 }}
     {{- if and (lt $i (len $zones)) (index $zones $i) }}
     node.zone: {{ index $zones $i | quote }}
+    {{- end }}
+    {{- if $external }}
+    listen-external: ":7430"
+    advertise-external: {{ (index $external $i).tidewire | quote }}
+    {{- with (index $external $i).nats }}
+    nats.listen-external: ":4230"
+    nats.advertise-external: {{ quote . }}
+    {{- end }}
     {{- end }}
   {{- end }}
   {{- end }}

@@ -1,6 +1,7 @@
 {{- $name := include "tidewire.name" . }}
 {{- $pod := include "tidewire.pod" . }}
-{{- $checksum := list $pod (include "tidewire.config" .) (toYaml .Values.podLabels) (toYaml .Values.podAnnotations) (join "," (.Values.zone).pods) | join "\n" | sha256sum | trunc 16 }}
+{{- $perPod := print (join "," (.Values.zone).pods) (join "," (.Values.external).addresses) (join "," (.Values.external).natsAddresses) }}
+{{- $checksum := list $pod (include "tidewire.config" .) (toYaml .Values.podLabels) (toYaml .Values.podAnnotations) $perPod | join "\n" | sha256sum | trunc 16 }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
