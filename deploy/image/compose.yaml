@@ -7,6 +7,7 @@
 #
 # Clients connect to the address that a leader advertises, so each address must work both on the host and in the containers. A name below
 # .localhost does: on the host it means 127.0.0.1, and in the network of Compose it is the name of a container.
+# For other clients, see compose.external.yaml.
 name: tidewire
 
 x-environment: &environment

@@ -114,6 +114,13 @@ podman stop "$(container a)" >/dev/null
 tidewire $PORT_B pub orders.new 'for two' >/dev/null
 [ "$(podman exec "$(container c)" tidewire sub 'orders.>' --from first --count 4 | uniq | paste -sd ,)" = "for three,for two" ] || fail "a record is lost"
 
+step "compose.external.yaml gives clients addresses of the host"
+compose down
+EXTERNAL_A=22113 EXTERNAL_B=22114 EXTERNAL_C=22115 compose --file compose.external.yaml up --detach
+await 60 tidewire 22113 cluster status --wait 1s
+for port in 22113 22114 22115; do tidewire $port pub orders.new 'from outside' >/dev/null; done
+tidewire 22113 stream info orders | grep '127.0.0.1:2211[345]' || fail "a client does not learn the external address of the leader"
+
 step "a node with a wrong setting does not start again for ever"
 compose down
 SECRET=short compose up --detach a

@@ -7,6 +7,8 @@ resource "aws_lb" "this" {
   subnets            = [for s in local.subnets : s.id]
   security_groups    = [aws_security_group.balancer.id]
   tags               = var.tags
+
+  enable_cross_zone_load_balancing = var.external != null # the port of a node must work in every zone
 }
 
 # A node opens its port when it has recovered its data, so a TCP connection is a sufficient health check.

@@ -24,7 +24,7 @@ locals {
   units = { for name in fileset(path.module, "tidewire-*.{service,timer}") : name => file("${path.module}/${name}") }
 
   # Changes when a node must be replaced to follow a change of the variables.
-  setup = substr(sha256(jsonencode([var.instance_type, local.image, local.package_sha256, var.settings, var.ssh_key, var.backup_to, local.units, file("${path.module}/setup.sh")])), 0, 12)
+  setup = substr(sha256(jsonencode([var.instance_type, local.image, local.package_sha256, merge(var.settings, var.external), var.ssh_key, var.backup_to, local.units, file("${path.module}/setup.sh")])), 0, 12)
 }
 
 resource "aws_network_interface" "node" {
@@ -84,7 +84,7 @@ resource "aws_instance" "node" {
       {
         path        = "/etc/tidewire/setup.yaml"
         permissions = "0644"
-        content     = join("", [for name, value in var.settings : "${name}: ${jsonencode(value)}\n"])
+        content     = join("", [for name, value in merge(var.settings, lookup(local.external_settings, each.key, {})) : "${name}: ${jsonencode(value)}\n"])
       },
       {
         path        = "/usr/local/lib/tidewire/setup.sh"

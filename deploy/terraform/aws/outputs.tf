@@ -3,6 +3,11 @@ output "address" {
   value       = "${aws_lb.this.dns_name}:${var.port}"
 }
 
+output "external_address" {
+  description = "Addresses for clients that reach only the load balancer, as for --server. Empty without the variable external."
+  value       = join(",", values(local.external_addresses))
+}
+
 output "nodes" {
   description = "Address, instance, disk and zone of each node."
   value = { for k, i in aws_instance.node : k => {

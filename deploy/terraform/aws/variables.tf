@@ -123,13 +123,27 @@ variable "port" {
   }
 }
 
+variable "external" {
+  description = "Gives each node its own port at the load balancer, for clients that cannot reach the nodes. `{}` turns it on. first_port is that of node 1, by default 7430. host is the name under which these clients reach the load balancer, by default its own."
+  type        = object({ host = optional(string), first_port = optional(number, 7430) })
+  default     = null
+  validation {
+    condition     = var.external == null ? true : var.external.first_port >= 1024 && var.external.first_port <= 65527 && (var.port < var.external.first_port || var.port > var.external.first_port + 8)
+    error_message = "first_port must be from 1024 to 65527. It and the next 8 ports must differ from the variable port."
+  }
+  validation {
+    condition     = try(var.external.host, null) == null || can(regex("^[A-Za-z0-9-]+(\\.[A-Za-z0-9-]+)*$", var.external.host))
+    error_message = "host must be a name or an IPv4 address, without a port."
+  }
+}
+
 variable "settings" {
   description = "More settings of the nodes, as in tidewire.yaml. Example: { \"log.format\" = \"json\" }."
   type        = map(string)
   default     = {}
   validation {
-    condition     = length(setintersection(keys(var.settings), ["listen", "data", "join", "advertise", "certs", "token", "replace", "insecure", "cluster.secret", "node.zone"])) == 0
-    error_message = "The module itself sets listen, data, join, advertise, certs, token, replace, insecure, cluster.secret and node.zone."
+    condition     = length(setintersection(keys(var.settings), ["listen", "data", "join", "advertise", "advertise-external", "listen-external", "certs", "token", "replace", "insecure", "cluster.secret", "node.zone"])) == 0
+    error_message = "The module itself sets listen, data, join, advertise, advertise-external, listen-external, certs, token, replace, insecure, cluster.secret and node.zone."
   }
 }
 

@@ -84,6 +84,29 @@ run "three_nodes" {
   }
 }
 
+run "external" {
+  variables {
+    nodes    = 4
+    external = {}
+  }
+  assert {
+    condition     = output.external_address == join(",", formatlist("tidewire.example.org:%d", range(7430, 7434)))
+    error_message = "The external address is ${output.external_address}."
+  }
+  assert {
+    condition     = yamldecode(yamldecode(aws_instance.node["4"].user_data).write_files[1].content).advertise-external == "tidewire.example.org:7433"
+    error_message = "A new node does not advertise its port at the load balancer."
+  }
+  assert {
+    condition     = aws_lb_listener.external["4"].port == 7433 && aws_lb_target_group_attachment.external["4"].target_id == aws_instance.node["4"].id
+    error_message = "The port of a node does not lead to it."
+  }
+  assert {
+    condition     = join(",", output.outdated) == "1,2,3"
+    error_message = "The nodes without an external address do not count as outdated."
+  }
+}
+
 run "wrong_values" {
   command = plan
   variables {
@@ -94,7 +117,8 @@ run "wrong_values" {
     vpc_cidr      = "10.0.0.0/28"
     client_cidrs  = ["everybody"]
     alarm_actions = ["me@example.org"]
+    external      = { first_port = 7419 }
     settings      = { listen = "0.0.0.0:1" }
   }
-  expect_failures = [var.name, var.nodes, var.instance_type, var.disk_gib, var.vpc_cidr, var.client_cidrs, var.settings, var.alarm_actions]
+  expect_failures = [var.name, var.nodes, var.instance_type, var.disk_gib, var.vpc_cidr, var.client_cidrs, var.external, var.settings, var.alarm_actions]
 }
