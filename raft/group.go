@@ -93,7 +93,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	}
 	g.ctx, g.end = context.WithCancelCause(context.Background())
 	g.logs = &logStore{
-		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon, beforeWrite: g.sendEarly,
+		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon, beforeWrite: g.sendEarly, afterWrite: g.wrote,
 		applied: func() storage.Index { return storage.Index(g.fsm.applied.Load()) },
 		failed:  g.Failed, fail: g.fail, logger: g.logger, single: g.single.Load, damaged: g.damaged,
 	}
@@ -333,9 +333,9 @@ func (g *Group) Barrier(ctx context.Context) error {
 // called on an event loop, or while holding a lock that the state machine takes.
 //
 // Proof, for raft 1.7.3: ApplyLog sends to applyCh in a select without timeout. With BatchApplyCh, that channel has MaxAppendEntries places
-// (NewRaft). Each taken place belongs to a future that raft's main goroutine has not received, and such a future is not resolved. There are
-// at most this many unresolved futures: MaxAppendEntries-reservedSlots of Propose and Barrier (they hold a slot of g.slots until they are
-// resolved); MaxInFlight of a partition (an entry is in flight until it was applied or its future failed); and one barrier of a new
+// (NewRaft). Each taken place belongs to a future that raft's main goroutine has not received, so its entry is not written. There are
+// at most this many such futures: MaxAppendEntries-reservedSlots of Propose and Barrier (they hold a slot of g.slots until they are
+// resolved); MaxInFlight of a partition (it submits more only while all of its entries are written); and one barrier of a new
 // leadership. That is less than MaxAppendEntries, so a place is free. The rest of ApplyLog only counts a metric.
 func (g *Group) submit(data []byte, w waiter) error {
 	return g.submitFuture(w, func(r *hraft.Raft) hraft.Future { return r.ApplyLog(hraft.Log{Data: data}, 0) })

@@ -86,15 +86,16 @@ type GroupConfig struct {
 	// slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more, and a Mux as
 	// Peers, an idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
-	// MaxAppendEntries is the largest number of entries in one request to a follower, and also the length
-	// of the queue in front of raft. Default 32; from 16 to 1024. raft allocates that many pointers for
-	// every request. A request carries about 1 MiB, so it has fewer entries if they are large.
+	// MaxAppendEntries is the length of the queue in front of raft, and the largest number of entries in the first append
+	// to a follower. Default 32; from 16 to 1024. raft allocates that many pointers for every append.
 	MaxAppendEntries int
 	// DiskStall is how long one write may run before this node stops sending heartbeats. Default 5 s.
 	DiskStall time.Duration
 
 	rule  entryRule    // decides how many records an entry holds; default commandRule
 	ready func(*Group) // called before any other goroutine learns of the group
+	// wrote is called when entries are durable, with the leader's round trip to a majority, or 0. It must not block.
+	wrote func(logs []*hraft.Log, roundTrip time.Duration)
 }
 
 func (c GroupConfig) withDefaults() GroupConfig {

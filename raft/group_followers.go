@@ -21,7 +21,8 @@ type followers struct {
 	ctx       context.Context // ends with the leadership; the calls of that term use it
 	end       context.CancelFunc
 	byServer  map[hraft.ServerID]*follower
-	calls     sync.WaitGroup // pushes, probes and early appends
+	calls     sync.WaitGroup // pushes, probes and appends of pipelines
+	writing   []*hraft.Log   // the entries that the leader is writing, if they may go early
 	late      latePush
 	witness   witness // of all terms
 
@@ -31,25 +32,26 @@ type followers struct {
 
 // follower describes one follower. followers.mu guards it.
 type follower struct {
-	id                   hraft.ServerID
-	matched, term        uint64       // the last entry that the follower is known to have, and the term of that entry
-	firstAsked           uint64       // the previous entry of the first append to it
-	knownCommit          uint64       // the highest commit index that the follower knows; never above matched
-	sentCommit           uint64       // the highest one that was sent to it, perhaps without an answer
-	noReaders            bool         // its last answer said that no reader waits there
-	pauseEnd             time.Time    // without readers, it gets no push before this time
-	appending            bool         // an ordinary append is in progress
-	sending, sendingTerm uint64       // the last entry that it covers, and the term of that entry
-	refuses              bool         // the last append to it has failed, for example because its disk is full
-	pushing              bool         // a push waits for its answer
-	probing              bool         // a probe waits for its answer
-	confirmed            uint64       // the last read that an answered probe covers
-	early                *earlyAppend // sent, and raft has not asked for its entries yet
-	heartbeats           int          // how many it has answered since its last entry or probe
-	rest                 *leaderRest  // nil if it does not rest
-	contact              time.Time    // when it last answered
-	accepted             time.Time    // when it last accepted entries; zero if it must get the next heartbeat
-	written              int64        // logStore.written at the last append; only slowDown uses it, without the lock
+	id            hraft.ServerID
+	matched, term uint64      // the last entry that the follower is known to have, and the term of that entry
+	firstAsked    uint64      // the previous entry of the first append to it
+	knownCommit   uint64      // the highest commit index that the follower knows; never above matched
+	sentCommit    uint64      // the highest one that was sent to it, perhaps without an answer
+	noReaders     bool        // its last answer said that no reader waits there
+	pauseEnd      time.Time   // without readers, it gets no push before this time
+	appending     bool        // raft waits for the answer to an append
+	broke         bool        // the connection broke during the last append
+	refuses       bool        // the last append to it has failed, for example because its disk is full
+	pushing       bool        // a push waits for its answer
+	probing       bool        // a probe waits for its answer
+	confirmed     uint64      // the last read that an answered probe covers
+	pipeline      *pipeline   // nil until it accepts an append
+	current       time.Time   // it has all entries that the leader had at this time
+	heartbeats    int         // how many it has answered since its last entry or probe
+	rest          *leaderRest // nil if it does not rest
+	contact       time.Time   // when it last answered
+	accepted      time.Time   // when it last accepted entries; zero if it must get the next heartbeat
+	credit        throttleCredit
 
 	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
 }
@@ -78,6 +80,9 @@ func (s *followers) get(run context.Context, id hraft.ServerID, term uint64) (*f
 func (s *followers) forget(id hraft.ServerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if f := s.byServer[id]; f != nil {
+		f.closePipelineLocked()
+	}
 	delete(s.byServer, id)
 	s.witness.forget(ServerID(id))
 }
@@ -106,22 +111,18 @@ func (s *followers) close() {
 	s.endLocked()
 }
 
-// appendBegan notes that an ordinary append to f has begun. If it has entries, appendBegan removes f's early append, and returns it if it
-// begins with the same entry.
-func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (early *earlyAppend) {
+// appendBegan notes that raft's own append to f has begun, and reports whether it continues what f is known to have.
+// After a broken connection it leaves req one entry, because the next connection may not last for more.
+func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (continues bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.appending, f.firstAsked = true, cmp.Or(f.firstAsked, req.PrevLogEntry)
-	f.sending, f.sendingTerm = lastOf(req)
-	if len(req.Entries) == 0 {
-		return nil
+	if len(req.Entries) > 0 {
+		if f.heartbeats = 0; f.broke {
+			req.Entries = req.Entries[:1]
+		}
 	}
-	early, f.early, f.heartbeats = f.early, nil, 0
-	if early == nil || early.req.PrevLogEntry != req.PrevLogEntry {
-		return nil
-	}
-	f.sending, f.sendingTerm = lastOf(&early.req)
-	return early
+	return f.matched == req.PrevLogEntry
 }
 
 // answered records the answer to a request to f. req is nil if it was a heartbeat.
@@ -129,7 +130,10 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if req != nil {
-		f.appending, f.refuses = false, err != nil
+		f.appending, f.refuses, f.broke = false, err != nil, connectionBroke(err)
+		if err != nil || !resp.Success {
+			f.closePipelineLocked()
+		}
 	}
 	if err != nil {
 		return
@@ -147,6 +151,17 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 			f.accepted = f.contact
 		}
 	}
+}
+
+// currentFor is how far a follower may lag and still count as current.
+const currentFor = time.Second
+
+// isCurrent reports whether a server lacks only entries of the last moment, however many those are.
+func (s *followers) isCurrent(id ServerID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.byServer[hraft.ServerID(id)]
+	return f != nil && time.Since(f.current) < currentFor
 }
 
 // refuses reports whether the last append to a server has failed.

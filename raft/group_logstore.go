@@ -33,7 +33,7 @@ type logStore struct {
 	// beforeWrite is called with the entries that StoreLogs is about to write. It must not block, and may be nil.
 	beforeWrite func([]*hraft.Log)
 	// afterWrite is called when these entries are durable. It must not block, and may be nil.
-	afterWrite func()
+	afterWrite func([]*hraft.Log)
 	// beforeFirstAck is called before the first entries of a run are acknowledged. It may be nil.
 	beforeFirstAck func() error
 	// damaged is called with the error of each damaged entry that is needed and cannot be skipped. It must not block.
@@ -217,9 +217,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	}
 	c, end := s.chain, s.log.Bounds().End
 	s.scratch = s.scratch[:0]
-	bytes := 0
 	for _, l := range logs {
-		bytes += len(l.Data)
 		if len(l.Extensions) > 0 {
 			return s.refuse(fmt.Errorf("raft: index %d has extensions, which the log cannot store", l.Index))
 		}
@@ -241,6 +239,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		s.scratch = append(s.scratch, e)
 	}
+	s.written.Add(int64(payloadBytes(logs)))
 	if s.beforeWrite != nil {
 		s.beforeWrite(logs)
 	}
@@ -261,9 +260,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		s.writes.add(logs[0].Index, logs[len(logs)-1].Index, began, time.Now())
 	}
 	if s.afterWrite != nil {
-		s.afterWrite()
+		s.afterWrite(logs)
 	}
-	s.written.Add(int64(bytes))
 	clear(s.scratch)
 	s.chain = c
 	if s.beforeFirstAck != nil {

@@ -53,6 +53,10 @@ func membersIn(c hraft.Configuration) (members []Member) {
 	return members
 }
 
+func (g *Group) isMember(id ServerID) bool {
+	return slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Server == id })
+}
+
 func hasVote(members []Member, id ServerID) bool {
 	return slices.ContainsFunc(members, func(m Member) bool { return m.Server == id && m.Voter })
 }
@@ -272,7 +276,8 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 				surplus = append(surplus, m)
 			}
 		case wantsVote(m.Server):
-			if missing++; g.answers(m) && g.nearEnd(m.Matched, last) && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
+			caughtUp := g.nearEnd(m.Matched, last) || r.trans.followers.isCurrent(m.Server)
+			if missing++; g.answers(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):
@@ -351,6 +356,11 @@ func (c changed) resolved(_ hraft.Future, err error) { c <- err }
 // the next configuration is already committed, so each later one asks again.
 func (g *Group) membersCommitted(c hraft.Configuration) {
 	g.configured(c)
+	if r := g.current(); r != nil {
+		r.trans.followers.closePipelines(func(id hraft.ServerID) bool {
+			return !slices.ContainsFunc(c.Servers, func(s hraft.Server) bool { return s.ID == id })
+		})
+	}
 	if g.wasOnlyVoter.Load() && !g.onlyVoter.Load() {
 		g.snapshotSoon()
 	}

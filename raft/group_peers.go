@@ -2,7 +2,9 @@ package raft
 
 import (
 	"context"
+	"errors"
 	"io"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -55,8 +57,10 @@ type ContextPeers interface {
 // directPeers are Peers that can send a small request from the caller's goroutine without blocking it. That saves a switch of goroutines on
 // the way of each record.
 type directPeers interface {
-	// begin sends req and returns the function that waits for the answer, which need not be called. It returns nil if it has not sent req.
-	begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer
+	// lane returns the way for the appends of a group to a server, or nil if there is no connection.
+	lane(group uint64, to ServerID) appendLane
+	// receiving reports whether a large message of a server has been arriving slowly of late.
+	receiving(from ServerID) bool
 	// tell sends req, and the other node does not answer. It returns false if it has not sent req. mode is not sendNow.
 	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool
 	// rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the group's other beats.
@@ -73,6 +77,58 @@ type restCall interface {
 
 // awaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Peers.Call.
 type awaitAnswer func(ctx context.Context, resp *hraft.AppendEntriesResponse) error
+
+// answerWith returns the awaitAnswer of an append that has ended.
+func answerWith(answer *hraft.AppendEntriesResponse, err error) awaitAnswer {
+	return func(_ context.Context, resp *hraft.AppendEntriesResponse) error {
+		if err == nil {
+			*resp = *answer
+		}
+		return err
+	}
+}
+
+// appendLane carries the appends of one pipeline in order. The functions that wait for the answers need not be called.
+type appendLane interface {
+	// trySend sends req without blocking. It returns nil if it has not sent req.
+	trySend(req *hraft.AppendEntriesRequest) awaitAnswer
+	// send returns when a later append can no longer overtake req.
+	send(ctx context.Context, req *hraft.AppendEntriesRequest) (awaitAnswer, error)
+	// roundTrip returns the delay of the network; 0 if that is unknown.
+	roundTrip() time.Duration
+	// crowded reports whether the other node holds too many unanswered appends of all groups.
+	crowded() bool
+}
+
+// lane returns the appendLane to a server, or nil if there is no connection.
+func (g *Group) lane(to ServerID) appendLane {
+	if peers, ok := g.cfg.Peers.(directPeers); ok {
+		return peers.lane(g.cfg.ID, to)
+	}
+	return callLane{g, to}
+}
+
+// callLane is the appendLane of Peers that keep no order, so it waits for each answer.
+type callLane struct {
+	group *Group
+	to    ServerID
+}
+
+func (callLane) trySend(*hraft.AppendEntriesRequest) awaitAnswer { return nil }
+func (callLane) roundTrip() time.Duration                        { return 0 }
+func (callLane) crowded() bool                                   { return false }
+
+func (l callLane) send(ctx context.Context, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
+	var resp hraft.AppendEntriesResponse
+	err := l.group.call(ctx, l.to, req, &resp, nil)
+	return answerWith(&resp, nil), err
+}
+
+// connectionBroke reports whether a call has failed for lack of a connection, and not with an error of the other node.
+func connectionBroke(err error) bool {
+	_, local := errors.AsType[*PeerError](err)
+	return local
+}
 
 // call sends a request to this group's replica on another server.
 func (g *Group) call(ctx context.Context, to ServerID, request, response any, body io.Reader) error {

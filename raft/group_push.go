@@ -53,7 +53,7 @@ func (t *transport) pushLocked(unhurried sendMode) {
 	commit := uint64(t.group.commitIndex())
 	for _, f := range s.byServer {
 		covered := min(commit, f.matched)
-		if f.appending || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
+		if f.appending && !f.pipeline.far() || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
 			continue
 		}
 		mode := sendWithoutBlocking

@@ -102,7 +102,7 @@ func TestANodeThatDoesNotReadBlocksNoSender(t *testing.T) {
 	defer l.Close()
 	conn, err := net.Dial("tcp", l.Addr().String())
 	must(t, err)
-	s := newSession(t.Context(), conn, "2.1")
+	s := newSession(t.Context(), conn, "2.1", new(peerActivity))
 	defer s.end()
 	entry := &hraft.Log{Index: 1, Term: 1, Data: bytes.Repeat([]byte{7}, roomBytes/2)}
 	for range 64 << 20 / len(entry.Data) { // more than the buffers of a socket hold
@@ -120,7 +120,7 @@ func TestAPushWithoutReadersJoinsTheNextWrite(t *testing.T) {
 		_, release := w.replicas["1.1"].node.fs.holdSync()
 		time.AfterFunc(time.Millisecond, release) // when the writes of the entry have ended
 		w.publish("1.1")
-		_, _ = w.net.muxes["1.1"].Ask(t.Context(), "2.1", 1, nil) // only the write matters
+		_ = w.net.muxes["1.1"].Call(1, "2.1", &EntriesRequest{}, new(EntriesResponse), nil) // only the write matters
 		synctest.Wait()
 		if asked, other := w.replicas["2.1"].HighWatermark(), w.replicas["3.1"].HighWatermark(); asked != 1 || other != 0 {
 			t.Fatalf("the high watermarks are %d and %d, want 1 and 0", asked, other)

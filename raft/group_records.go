@@ -50,14 +50,14 @@ type RecordsResponse struct {
 // recordsBytes is about how many bytes one answer carries, but at least one entry.
 const recordsBytes = 1 << 20
 
-// recordsHere answers a RecordsRequest.
-func (g *Group) recordsHere(r *RecordsRequest) (*RecordsResponse, error) {
+// recordsHere answers a RecordsRequest with about that many bytes.
+func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, error) {
 	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
 	reader := g.cfg.Log.Reader(r.From)
 	defer reader.Close()
-	entries, err := reader.Next(r.To, recordsBytes)
+	entries, err := reader.Next(r.To, min(bytes, recordsBytes))
 	if err != nil {
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
 			if damage.Start > r.From { // nothing is left of the records before
@@ -71,14 +71,26 @@ func (g *Group) recordsHere(r *RecordsRequest) (*RecordsResponse, error) {
 		}
 		return nil, err
 	}
-	a := &RecordsResponse{Next: reader.Position()}
-	if len(entries) == 0 {
-		a.Next = r.To
-	}
-	for _, e := range entries {
-		a.Entries = appendEntry(a.Entries, e)
+	a := &RecordsResponse{Next: r.To}
+	for len(entries) > 0 && err == nil { // the next request reports an error
+		for _, e := range entries {
+			a.Entries = appendEntry(a.Entries, e)
+		}
+		if a.Next = reader.Position(); len(a.Entries) >= bytes*3/4 {
+			break
+		}
+		entries, err = reader.Next(r.To, min(bytes-len(a.Entries), recordsBytes))
 	}
 	return a, nil
+}
+
+// serveRecords is recordsHere within the limit for learners.
+func (g *Group) serveRecords(ctx context.Context, r *RecordsRequest, bytes int) (*RecordsResponse, error) {
+	a, err := g.recordsHere(r, bytes)
+	if err != nil {
+		return nil, err
+	}
+	return a, g.slowDownAnswer(ctx, len(a.Entries))
 }
 
 // appendEntry appends an entry as in a RecordsResponse.
@@ -109,6 +121,8 @@ func eachEntry(b []byte, add func(storage.Entry) error) error {
 
 // InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as usual. Only then does it
 // shut down raft and replace the log, as Install does.
+//
+// The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits for it.
 func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
 	m, state, err := splitBody(body)
 	if err != nil {
@@ -123,8 +137,10 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 	if g.Repairing() {
 		return nil, ErrClosed
 	}
-	if !g.importing.TryLock() {
-		return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
+	for !g.importing.TryLock() {
+		if senderOf(ctx) == "" || !sleep(ctx, fetchPause) {
+			return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
+		}
 	}
 	defer g.importing.Unlock()
 	index, term := storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)
@@ -140,14 +156,14 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
 	}
 	defer im.Discard()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(beyondConnection(ctx))
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
 	g.logger.Info("fetching records that the leader cannot send as entries", zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
 	if s := g.seeding.Load(); s != nil && !s.settled.Swap(true) {
 		g.logger.Info("the replica copies records from the leader and not from the backup, because the leader may have removed some of them")
 	}
-	if err := g.fetch(ctx, ServerID(req.ID), im, m.end); err != nil {
+	if err := g.fetch(ctx, ServerID(req.ID), storage.Term(req.Term), im, m.end); err != nil {
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
 	}
 	return g.install(req.InstallSnapshotRequest, &snapshotBlob{
@@ -155,51 +171,37 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 	}, im.Commit)
 }
 
-const (
-	// fetchAttempts is how often a request for records is sent before the follower gives up. The leader then begins again.
-	fetchAttempts = 5
-	fetchPause    = 200 * time.Millisecond
-)
-
-// fetch adds the records below end to im.
-func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) (failed error) {
-	var reserved int64
-	defer func() {
-		if failed != nil {
-			g.cfg.Room(-reserved)
+// fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term is over.
+func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset) error {
+	reserved, refusals := int64(0), 0
+	add := func(entries []byte) error {
+		bytes := int64(len(entries))
+		if refusals = 0; g.Term() > term { // install would refuse the snapshot
+			return g.notLeader()
 		}
-	}()
-	for at, failures := im.From(), 0; at < end; {
-		var a RecordsResponse
-		err := g.call(ctx, from, &RecordsRequest{From: at, To: end}, &a, nil)
-		if err != nil {
-			if failures++; failures == fetchAttempts || ctx.Err() != nil {
-				return err
-			}
-			if !sleep(ctx, fetchPause) {
-				return ctx.Err()
-			}
-			continue
-		}
-		if a.Next <= at {
-			return malformed("message", "records up to offset %d after a request from %d", a.Next, at)
-		}
-		if bytes := int64(len(a.Entries)); g.cfg.Full() {
+		if g.cfg.Full() {
 			if !g.cfg.Room(bytes) {
 				g.refused.Store(true)
 				return ErrFull
 			}
 			reserved += bytes
 		}
-		if err := eachEntry(a.Entries, im.Add); err != nil {
-			return err
-		}
 		if s := g.seeding.Load(); s != nil {
-			s.appended.Add(int64(len(a.Entries)))
+			s.appended.Add(bytes)
 		}
-		at, failures = a.Next, 0
+		return eachEntry(entries, im.Add)
 	}
-	return nil
+	_, reconnects := g.cfg.Peers.(directPeers)
+	err := g.copyRecords(leader, im.From(), end).each(ctx, add, func(err error) bool {
+		if !reconnects || !connectionBroke(err) {
+			refusals++
+		}
+		return refusals < fetchAttempts && g.Term() <= term
+	})
+	if err != nil {
+		g.cfg.Room(-reserved)
+	}
+	return err
 }
 
 // sendSnapshot returns the request that installs a snapshot of this leader. It differs if the records before the snapshot can only be read

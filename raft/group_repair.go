@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -159,20 +160,13 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	for from < to {
-		var a RecordsResponse
-		if err := g.call(ctx, server, &RecordsRequest{From: from, To: to}, &a, nil); err != nil {
-			return from, err
-		}
-		if a.Next <= from {
-			return from, malformed("message", "records up to offset %d after a request from %d", a.Next, from)
-		}
-		if err := eachEntry(a.Entries, func(e storage.Entry) error { add(e); return nil }); err != nil {
-			return from, err
-		}
-		from = a.Next
-	}
-	return from, nil
+	var progress time.Time // a server that has sent records is worth waiting for
+	c := g.copyRecords(server, from, to)
+	err := c.each(ctx, func(entries []byte) error {
+		progress = time.Now()
+		return eachEntry(entries, func(e storage.Entry) error { add(e); return nil })
+	}, func(err error) bool { return connectionBroke(err) && time.Since(progress) < surveyTime })
+	return c.at, err
 }
 
 // RepairRecords fetches damaged records of a settled segment again from another replica, which cannot send their entries any more. It is for

@@ -70,41 +70,41 @@ type seeding struct {
 // drops s. Call UseSeed before other nodes can reach the group.
 func (p *Partition) UseSeed(s Seed) { p.group.seeding.Store(&seeding{seed: s}) }
 
-// sendOutline sends the outline of req, if f may have the batches. If sent is false, the caller must send req itself.
-func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) (sent bool, err error) {
-	g := t.group
-	if _, partition := g.cfg.Machine.(recordMachine); !partition || !g.isLearner(ServerID(f.id)) {
-		return false, nil
+// mayHaveSeed reports whether f may be able to take the batches of req from a Seed.
+func (t *transport) mayHaveSeed(f *follower, req *hraft.AppendEntriesRequest) bool {
+	g, id := t.group, ServerID(f.id)
+	if _, partition := g.cfg.Machine.(recordMachine); !partition || !g.isLearner(id) {
+		return false
 	}
-	t.followers.mu.Lock()
-	matched, resume := f.matched, f.resumeOutlines
-	t.followers.mu.Unlock()
-	// raft first sends its newest entries, to find out where the follower's log ends. A Seed lacks those, and would report its end.
-	if resume == SeedEnd || matched != req.PrevLogEntry {
-		return false, nil
+	// Reconcile may make a learner near the end a voter at any moment, and then commits could wait for its Seed.
+	return t.followers.firstOutline(f) != SeedEnd && !t.followers.isCurrent(id) &&
+		!g.nearEnd(storage.Index(req.PrevLogEntry), g.cfg.Log.Bounds().Last)
+}
+
+func (s *followers) firstOutline(f *follower) storage.Offset {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return f.resumeOutlines
+}
+
+// sendOutline sends the outline of req. If f lacks the batches, it sends req itself.
+func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+	if outline := t.group.outline(req, t.followers.firstOutline(f)); outline != nil {
+		var a outlineResponse
+		switch err := t.call(ctx, f.id, outline, &a, nil); {
+		case errors.Is(err, ErrRefused):
+			a.resume = SeedEnd
+		case err != nil:
+			return err
+		case a.resume == 0:
+			*resp = a.appended
+			return nil
+		}
+		t.followers.mu.Lock()
+		f.resumeOutlines = a.resume
+		t.followers.mu.Unlock()
 	}
-	// Reconcile may make this learner a voter at any moment, and then commits could wait for its Seed.
-	if g.nearEnd(storage.Index(matched), g.cfg.Log.Bounds().Last) {
-		return false, nil
-	}
-	outline := g.outline(req, resume)
-	if outline == nil {
-		return false, nil
-	}
-	var a outlineResponse
-	switch err := t.call(ctx, f.id, outline, &a, nil); {
-	case errors.Is(err, ErrRefused):
-		a.resume = SeedEnd
-	case err != nil:
-		return true, err
-	case a.resume == 0:
-		*resp = a.appended
-		return true, nil
-	}
-	t.followers.mu.Lock()
-	f.resumeOutlines = a.resume
-	t.followers.mu.Unlock()
-	return false, nil
+	return t.call(ctx, f.id, req, resp, nil)
 }
 
 // outline returns the outline of an append. It returns nil if the append has no batches, or if they begin below the offset first.

@@ -25,11 +25,9 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 	case *InstallRecordsRequest:
 		return g.InstallRecords(ctx, r, body)
 	case *RecordsRequest:
-		a, err := g.recordsHere(r)
-		if err == nil && g.learners.Load() != nil { // a new replica asks for most of the records
-			err = g.cfg.Learners.Wait(ctx, int64(len(a.Entries)))
-		}
-		return a, err
+		return g.serveRecords(ctx, r, recordsBytes)
+	case *sizedRecordsRequest:
+		return g.serveRecords(ctx, &r.RecordsRequest, r.bytes)
 	case *EntriesRequest:
 		return g.entriesHere(r, g.Applied())
 	case *surveyRequest:

@@ -149,7 +149,7 @@ func (s *survey) ask(server ServerID, req surveyRequest) *surveyResponse {
 	if s.failed[server] {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, surveyTime)
+	ctx, cancel := s.limitWait(server)
 	defer cancel()
 	a := new(surveyResponse)
 	err := s.group.call(ctx, server, &req, a, nil)
@@ -163,6 +163,20 @@ func (s *survey) ask(server ServerID, req surveyRequest) *surveyResponse {
 	}
 	s.answers[server] = a
 	return a
+}
+
+// limitWait returns a context that ends after surveyTime, or later while the answer may be arriving on a narrow link.
+func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	go func() {
+		defer cancel()
+		for sleep(ctx, surveyTime) {
+			if peers, ok := s.group.cfg.Peers.(directPeers); !ok || !peers.receiving(server) {
+				return
+			}
+		}
+	}()
+	return ctx, cancel
 }
 
 // askOlder asks a build that knows no surveys. It sends only committed entries, and its own requests tell where its

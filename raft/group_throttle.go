@@ -78,25 +78,52 @@ func (t *Throttle) Wait(ctx context.Context, bytes int64) error {
 	}
 }
 
-// slowDown waits before entries go to a learner, if new replicas have got enough for the moment. Only the goroutine that serves this learner
-// waits, so the others, and publishers, go on.
-//
-// As many bytes as were published to the group since the last request do not count. Otherwise the learner of a busy partition would never
-// catch up.
-func (t *transport) slowDown(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest) error {
-	g := t.group
+// throttleCredit lets as many bytes pass the Throttle as are published to the group during a copy. Otherwise the learner
+// of a busy partition would never catch up. followers.mu guards it.
+type throttleCredit struct {
+	spent   int64     // the part of logStore.written that has passed, or that is older than the copy
+	waiting int       // calls of Throttle.Wait
+	sent    time.Time // when the last one returned
+}
+
+// creditFor is the longest pause within a copy. What is published during a longer one is throttled like older records.
+const creditFor = 10 * time.Second
+
+// slowDown waits before bytes go to a learner, if new replicas have got enough for the moment. Only the goroutines that
+// serve this learner wait.
+func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error {
+	g, mu, c := t.group, &t.followers.mu, &f.credit
 	if g.cfg.Learners == nil || !g.isLearner(ServerID(f.id)) {
 		return nil
 	}
-	bytes, written := int64(0), g.logs.written.Load()
-	for _, l := range req.Entries {
-		bytes += int64(len(l.Data))
+	mu.Lock()
+	defer mu.Unlock()
+	written := g.logs.written.Load()
+	if c.waiting == 0 && time.Since(c.sent) > creditFor {
+		c.spent = written
 	}
-	if f.written > 0 {
-		bytes -= written - f.written
+	free := min(written-c.spent, int64(bytes))
+	c.spent, c.waiting = c.spent+free, c.waiting+1
+	mu.Unlock()
+	err := g.cfg.Learners.Wait(ctx, int64(bytes)-free)
+	mu.Lock()
+	c.sent, c.waiting = time.Now(), c.waiting-1
+	return err
+}
+
+// slowDownAnswer is slowDown for records that a replica has asked for.
+func (g *Group) slowDownAnswer(ctx context.Context, bytes int) error {
+	r := g.current()
+	if r == nil || g.learners.Load() == nil {
+		return nil
 	}
-	f.written = written
-	return g.cfg.Learners.Wait(ctx, bytes)
+	r.trans.followers.mu.Lock()
+	f := r.trans.followers.byServer[hraft.ServerID(senderOf(ctx))]
+	r.trans.followers.mu.Unlock()
+	if f == nil { // probably a learner, because those ask for most of the records
+		return g.cfg.Learners.Wait(ctx, int64(bytes))
+	}
+	return r.trans.slowDown(ctx, f, bytes)
 }
 
 // isLearner reports whether a server is a member without a vote.

@@ -1,17 +1,14 @@
 package raft
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
-
-	"github.com/tidewire/tidewire/storage"
 )
 
 // transport connects one run of raft to the network. It has no Close method, because raft would call it when one group shuts down, but all
@@ -124,23 +121,6 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 	return t.group.call(ctx, ServerID(to), request, response, body)
 }
 
-// begin sends an append without blocking, and returns the function that waits for its answer. The caller holds followers.mu.
-func (t *transport) begin(to hraft.ServerID, req *hraft.AppendEntriesRequest) awaitAnswer {
-	if peers, ok := t.group.cfg.Peers.(directPeers); ok && t.group.Failed() == nil {
-		if await := peers.begin(t.group.cfg.ID, ServerID(to), req); await != nil {
-			return await
-		}
-	}
-	var resp hraft.AppendEntriesResponse
-	ctx, done := t.followers.ctx, make(chan error, 1)
-	t.followers.calls.Go(func() { done <- t.call(ctx, to, req, &resp, nil) })
-	return func(_ context.Context, into *hraft.AppendEntriesResponse) error {
-		err := <-done
-		*into = resp
-		return err
-	}
-}
-
 // tell sends an empty append that gets no answer, without blocking. It reports whether it could.
 func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	peers, ok := t.group.cfg.Peers.(directPeers)
@@ -172,15 +152,33 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 	if isHeartbeat(req) {
 		return t.sendHeartbeat(ctx, f, req, resp)
 	}
-	if err := t.load(req); err != nil {
+	if len(req.Entries) > 0 && t.answerFromPipeline(f, req, resp) {
+		t.followers.answered(f, req, resp, nil)
+		t.push()
+		return nil
+	}
+	return t.sendEntries(ctx, f, req, resp)
+}
+
+// sendEntries sends raft's own append, and opens a pipeline if the follower accepts it.
+func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+	err := t.load(req)
+	if err != nil {
 		return err
 	}
-	if err := t.slowDown(ctx, f, req); err != nil {
+	if err := t.slowDown(ctx, f, payloadBytes(req.Entries)); err != nil {
 		return err
 	}
 	for {
-		err := t.sendEntries(ctx, f, req, resp)
-		t.followers.answered(f, req, resp, err)
+		// raft first sends its newest entries, to find out where the follower's log ends. A Seed lacks those.
+		if continues := t.followers.appendBegan(f, req); continues && t.mayHaveSeed(f, req) {
+			err = t.sendOutline(ctx, f, req, resp)
+		} else {
+			err = t.call(ctx, f.id, req, resp, nil)
+		}
+		if t.followers.answered(f, req, resp, err); err == nil && resp.Success {
+			t.openPipeline(f)
+		}
 		t.push()
 		if err == nil || len(req.Entries) == 0 || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
 			return err
@@ -196,7 +194,7 @@ const resendAfter = 100 * time.Millisecond
 func (t *transport) awaitsReturn(f *follower, err error) bool {
 	_, reconnects := t.group.cfg.Peers.(directPeers)
 	return reconnects && (errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)) &&
-		slices.ContainsFunc(t.group.Members(), func(m Member) bool { return m.Server == ServerID(f.id) })
+		t.group.isMember(ServerID(f.id))
 }
 
 // sleep waits for d. It returns false if ctx ends first.
@@ -209,53 +207,13 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// maxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far behind, each group
-// needs that much memory on both nodes.
-const maxAppendBytes = 1 << 20
-
-// smallEntryBytes is the size up to which an entry joins a request beyond maxAppendBytes.
-const smallEntryBytes = 16 << 10
-
-// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed maxAppendBytes. raft counts only the
-// remaining ones, and sends the others next. Small entries stay in the same request as the records before them, because a replica with a
-// full disk accepts records only together with an entry that frees space.
-func (t *transport) load(req *hraft.AppendEntriesRequest) error {
-	bytes := 0
-	for i, l := range req.Entries {
-		var err error
-		if l.Type == hraft.LogCommand && l.Data == nil {
-			l.Data, err = t.payload(l)
-		}
-		if bytes += len(l.Data); err == nil && (i == 0 || bytes <= maxAppendBytes || len(l.Data) <= smallEntryBytes) {
-			continue
-		}
-		if i == 0 {
-			return err
-		}
-		clear(req.Entries[i:])
-		req.Entries = req.Entries[:i]
-		return nil
-	}
-	return nil
-}
-
-// payload reads the payload of one entry; nil if it is lost. If this replica no longer leads, the log may already
-// have a different entry at that index.
-func (t *transport) payload(l *hraft.Log) ([]byte, error) {
-	e, err := t.group.logs.entry(storage.Index(l.Index))
-	if err == nil && uint64(e.Term) != l.Term {
-		err = fmt.Errorf("%w: entry %d of term %d", storage.ErrNotFound, l.Index, l.Term)
-	}
-	return e.Payload, err
-}
-
 // isHeartbeat reports whether req is a heartbeat: raft's heartbeat goroutine sets only header, term and leader.
 func isHeartbeat(req *hraft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 }
 
-// AppendEntriesPipeline returns an error, so raft does not use pipelines. With a pipeline,
-// a sender can wait for ever for a decoder that has ended (hashicorp/raft #612).
+// AppendEntriesPipeline returns an error, because the transport has its own pipeline. raft's would send only after the
+// leader's sync, only 32 entries for each new one, and can wait for ever for a decoder that has ended (hashicorp/raft #612).
 func (t *transport) AppendEntriesPipeline(hraft.ServerID, hraft.ServerAddress) (hraft.AppendPipeline, error) {
 	return nil, hraft.ErrPipelineReplicationNotSupported
 }
@@ -293,7 +251,17 @@ func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, re
 	if f == nil {
 		return t.group.notLeader()
 	}
-	return t.call(ctx, id, t.group.sendSnapshot(req), resp, body)
+	t.followers.closePipelines(func(server hraft.ServerID) bool { return server == id })
+	snapshot, err := io.ReadAll(body)
+	if err != nil {
+		return err
+	}
+	for { // a newer snapshot would not fit the records that the follower has fetched so far
+		err := t.call(ctx, id, t.group.sendSnapshot(req), resp, bytes.NewReader(snapshot))
+		if !connectionBroke(err) || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
+			return err
+		}
+	}
 }
 
 // timeoutNow makes this server start an election at once, as it does when a leader transfers leadership to it. Without it, a server that is

@@ -187,7 +187,7 @@ func TestNoPeers(t *testing.T) {
 	wantErr(t, tr.RequestVote("1.1", "1.1", &hraft.RequestVoteRequest{}, &hraft.RequestVoteResponse{}), ErrNoPeer)
 	wantErr(t, tr.RequestPreVote("1.1", "1.1", &hraft.RequestPreVoteRequest{}, &hraft.RequestPreVoteResponse{}), ErrNoPeer)
 	wantErr(t, tr.TimeoutNow("1.1", "1.1", &hraft.TimeoutNowRequest{}, &hraft.TimeoutNowResponse{}), ErrNoPeer)
-	wantErr(t, tr.InstallSnapshot("1.1", "1.1", &hraft.InstallSnapshotRequest{Term: 1}, &hraft.InstallSnapshotResponse{}, nil), ErrNoPeer)
+	wantErr(t, tr.InstallSnapshot("1.1", "1.1", &hraft.InstallSnapshotRequest{Term: 1}, &hraft.InstallSnapshotResponse{}, io.MultiReader()), ErrNoPeer)
 	if _, err := tr.AppendEntriesPipeline("1.1", "1.1"); err != hraft.ErrPipelineReplicationNotSupported { //nolint:errorlint // as raft compares
 		t.Fatal(err)
 	}

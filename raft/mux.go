@@ -21,6 +21,9 @@ type MuxConfig struct {
 	// Dial connects to another node. Both nodes must have authenticated each other on the connection.
 	// From its first byte on, it then carries RAFT, PING and PONG frames. A *net.TCPConn is best,
 	// because it can send an append with one system call. Dial must return when ctx ends. Required.
+	//
+	// A connection that holds bytes back, as TLS does, should have the method OnArrival(func()), also for Serve. Its Read
+	// then calls that function whenever bytes arrive.
 	Dial func(ctx context.Context, to ServerID) (net.Conn, error)
 	// Group returns a group of this node, or nil if the group is not open. Required.
 	Group func(id uint64) *Group
@@ -43,13 +46,14 @@ type Link struct {
 }
 
 // Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
-// connection in each direction. mux_codec.go defines the messages. A Mux is safe for concurrent use.
+// link in each direction (mux_data.go). mux_codec.go defines the messages. A Mux is safe for concurrent use.
 type Mux struct {
 	cfg    MuxConfig
 	began  time.Time
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	all    sync.WaitGroup // goroutines of links and calls of Serve
+	peers  sync.Map       // *peerActivity by ServerID
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -167,29 +171,12 @@ func modeOf(request any) sendMode {
 	return sendNow
 }
 
-// begin implements directPeers. It does not send bulk frames, because they may have to wait, and their checksum takes long.
-func (m *Mux) begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer {
-	s := m.connected(to)
-	msg, err := encodeRequest(group, req, nil)
-	if s == nil || err != nil || msg.size > bulkBytes {
-		return nil
-	}
-	c, err := s.begin(msg, sendWithoutBlocking)
-	if err != nil {
-		return nil
-	}
-	return func(ctx context.Context, resp *hraft.AppendEntriesResponse) error {
-		answer, err := c.wait(ctx)
-		if err != nil {
-			return err
-		}
-		return decodeResponse(kindAppend, answer, resp)
-	}
-}
-
 // tell implements directPeers.
 func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	s := m.connected(to)
+	if s != nil && !isHeartbeat(req) {
+		s = cmp.Or(s.forEntries(group), s) // there it can share a write with entries
+	}
 	msg, err := encodeRequest(group, req, nil)
 	return s != nil && err == nil && s.send(msg, noAnswer, mode) == nil
 }
@@ -229,6 +216,10 @@ func (m *Mux) exchange(ctx context.Context, to ServerID, msg message, wait bool,
 		return nil, &PeerError{Group: msg.group, Server: to, reason: ErrNoPeer}
 	}
 	s, err := l.session(ctx, wait)
+	if s != nil && msg.data {
+		s, err = s.awaitData(ctx)
+		mode = sendWithoutBlocking // its socket may stay full for longer than ctx allows
+	}
 	if err != nil {
 		return nil, err
 	}

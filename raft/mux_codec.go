@@ -46,6 +46,8 @@ import (
 //	                                                                Leads, Doubt, Torn, Fresh | Count u32 | Count times
 //	                                                                (Voter u8, Length u8, server) |
 //	                                                                Length u32, snapshot | Length u32, remains | as entries
+//	16    role of the connection (mux_data.go): Data u8              nothing
+//	17    records of a size: From u64 | To u64 | Bytes u64          as records
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -72,6 +74,8 @@ const (
 	kindRest           uint8 = 13
 	kindReadIndex      uint8 = 14
 	kindSurvey         uint8 = 15
+	kindRole           uint8 = 16
+	kindSizedRecords   uint8 = 17
 	kindError          uint8 = 255
 )
 
@@ -95,6 +99,11 @@ type message struct {
 	head  []byte
 	body  [][]byte
 	size  int // of body, in bytes
+
+	data    bool          // it belongs on the data connection
+	entries bool          // it is an append with entries, so it must not overtake another one of its group
+	corr    uint32        // set when it is queued
+	taken   chan struct{} // if not nil, closed when its write begins
 }
 
 func (m *message) add(b []byte) {
@@ -108,10 +117,10 @@ func (m *message) add(b []byte) {
 //
 // Errors: ErrTooLarge; ErrRefused for a type that Call does not know; errors from reading snapshot.
 func encodeRequest(group uint64, request any, snapshot io.Reader) (message, error) {
-	m := message{group: group}
+	m := message{group: group, data: carriesData(group, request)}
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
-		m.kind = kindAppend
+		m.kind, m.entries = kindAppend, len(r.Entries) > 0
 		if len(r.Entries) > maxAppendEntries {
 			return m, fmt.Errorf("%w: an append of %d entries", ErrTooLarge, len(r.Entries))
 		}
@@ -162,10 +171,14 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 		}
 	case *RecordsRequest:
 		m.kind, m.head = kindRecords, appendUint64s(nil, uint64(r.From), uint64(r.To))
+	case *sizedRecordsRequest:
+		m.kind, m.head = kindSizedRecords, appendUint64s(nil, uint64(r.From), uint64(r.To), uint64(r.bytes))
 	case *EntriesRequest:
 		m.kind, m.head = kindEntries, appendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *surveyRequest:
 		m.kind, m.head = kindSurvey, appendBool(appendUint64s(nil, uint64(r.from), uint64(r.to)), r.snapshot)
+	case *roleRequest:
+		m.kind, m.head = kindRole, appendBool(nil, r.data)
 	case *restRequest:
 		m.kind, m.head = kindRest, appendUint64s(nil, r.term, r.last)
 	case *ConfirmRequest:
@@ -297,12 +310,17 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = r
 	case kindRecords:
 		request = &RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
+	case kindSizedRecords:
+		r, size := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}, d.u64()
+		request, d.bad = &sizedRecordsRequest{r, int(size)}, d.bad || size > maxRecordsBytes
 	case kindEntries:
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
 	case kindSurvey:
 		request = &surveyRequest{from: storage.Index(d.u64()), to: storage.Index(d.u64()), snapshot: d.bool()}
 	case kindOutline:
 		request = d.outline(sender)
+	case kindRole:
+		request = &roleRequest{data: d.bool()}
 	case kindRest:
 		request = &restRequest{RPCHeader: sender, term: d.u64(), last: d.u64()}
 	case kindConfirm:

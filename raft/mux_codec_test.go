@@ -68,6 +68,8 @@ var requests = []any{
 	&EntriesRequest{From: 3, To: 9},
 	&surveyRequest{from: 3, to: 9, snapshot: true},
 	&restRequest{RPCHeader: header("1.1"), term: 7, last: 5},
+	&roleRequest{data: true},
+	&sizedRecordsRequest{RecordsRequest{From: 3, To: 9}, 4096},
 	&ConfirmRequest{},
 	&readIndexRequest{},
 	&ForwardRequest{Data: []byte("command")},

@@ -19,10 +19,6 @@ import (
 )
 
 const (
-	// pingAfter is how long this end may send nothing before it sends a PING.
-	pingAfter = 250 * time.Millisecond
-	// lostAfter is how long nothing may arrive before the connection counts as lost.
-	lostAfter = 2 * time.Second
 	// gatherTime is how long frames that are not urgent, such as heartbeats, wait for others, so that they are written together.
 	gatherTime = 10 * time.Millisecond
 	// writeBytes is about how much payload of ordinary frames one write sends.
@@ -33,15 +29,11 @@ const (
 	// roomBytes is how much a socket that is ready for writing takes without blocking. Linux calls a socket ready if a third of its buffer
 	// is free, and gives an established connection at least 45 KiB.
 	roomBytes = 8 << 10
-	// loneAppends is how many appends one group has in progress: an ordinary one, and an early one after it.
-	loneAppends = 2
 	// readBytes is the size of the read buffer. The head of any append fits into it.
 	readBytes = 64 << 10
 )
 
 var _ [readBytes - appendHeadBytes - appendEntryBytes*maxAppendEntries]struct{}
-
-var errSilent = errors.New("raft: nothing arrived from the other node for too long")
 
 // muxConn is either end of a connection between two nodes. It writes and reads frames, answers PINGs, and notices when the other node is
 // silent. One goroutine reads, and any goroutine may send.
@@ -53,22 +45,30 @@ type muxConn struct {
 	conn    net.Conn
 	in      *bufio.Reader
 	hasRoom func() bool   // reports whether the socket is ready for writing
-	heard   atomic.Int64  // when the last bytes arrived, in Unix nanoseconds
 	ended   chan struct{} // closed by close
 	wake    chan struct{} // tells the writer goroutine to write; closed by close
 	appends atomic.Int32  // appends with entries that are not answered yet
 
+	// See mux_alive.go.
+	opened     time.Time
+	heard      atomic.Int64 // when the last bytes arrived, in Unix nanoseconds
+	frameBegan int64        // when the first bytes of the frame that is being read arrived; 0 between frames
+	peer       *peerActivity
+	isData     atomic.Bool
+	trips      roundTrips
+
 	background sync.WaitGroup // everything that this connection has started
 
-	mu      sync.Mutex // guards the fields below
-	closed  bool
-	writing bool      // a goroutine is writing, or is about to
-	wrote   bool      // something was written since keepAlive last checked
-	small   []byte    // encoded frames without a body
-	ready   []message // frames with a body; each head is the whole frame without the body
-	bulk    []message // frames with more payload than bulkBytes
-	gather  *time.Timer
-	waiting bool // whether the gather timer runs
+	mu       sync.Mutex // guards the fields below
+	closed   bool
+	measures bool      // this end measures the round trip
+	writing  bool      // a goroutine is writing, or is about to
+	wrote    bool      // something was written since keepAlive last checked
+	small    []byte    // encoded frames without a body
+	ready    []message // frames with a body; each head is the whole frame without the body
+	bulk     []message // frames with more payload than bulkBytes
+	gather   *time.Timer
+	waiting  bool // whether the gather timer runs
 
 	// Only the goroutine that writes uses these.
 	spare   []byte
@@ -77,10 +77,14 @@ type muxConn struct {
 }
 
 // newMuxConn takes over conn. It closes conn when ctx ends, if not earlier.
-func newMuxConn(ctx context.Context, conn net.Conn) *muxConn {
+func newMuxConn(ctx context.Context, conn net.Conn, peer *peerActivity) *muxConn {
 	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{}), wake: make(chan struct{}, 1)}
 	c.in = bufio.NewReaderSize(c, readBytes)
-	c.heard.Store(time.Now().UnixNano())
+	c.opened, c.peer = time.Now(), peer
+	c.arrived()
+	if below, ok := conn.(interface{ OnArrival(func()) }); ok {
+		below.OnArrival(c.arrived)
+	}
 	c.background.Go(func() { c.keepAlive(ctx) })
 	c.background.Go(c.writer)
 	return c
@@ -105,51 +109,6 @@ func (c *muxConn) closeLocked() {
 	close(c.wake)
 	close(c.ended)
 	c.conn.Close()
-}
-
-// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do so, because a
-// large frame delays the PINGs of its sender, but not those of its receiver.
-func (c *muxConn) keepAlive(ctx context.Context) {
-	tick := time.NewTicker(pingAfter)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			if c.silent() {
-				c.close()
-				return
-			}
-			c.mu.Lock()
-			if !c.wrote && !c.closed {
-				c.small = wire.Ping{}.AppendTo(c.small, wire.OpPing, 0)
-				c.writeSoonLocked()
-			}
-			c.wrote = false
-			c.mu.Unlock()
-		case <-ctx.Done():
-			c.close()
-			return
-		case <-c.ended:
-			return
-		}
-	}
-}
-
-// silent reports whether nothing has arrived for lostAfter.
-func (c *muxConn) silent() bool { return c.silence() > lostAfter }
-
-// silence returns for how long nothing has arrived.
-func (c *muxConn) silence() time.Duration { return time.Since(time.Unix(0, c.heard.Load())) }
-
-// Read reads from the connection, for c.in.
-func (c *muxConn) Read(b []byte) (int, error) {
-	n, err := c.conn.Read(b)
-	if n > 0 {
-		c.heard.Store(time.Now().UnixNano())
-	} else if err != nil && c.silent() {
-		err = errSilent
-	}
-	return n, err
 }
 
 // errAltered means that a message has a wrong checksum. It ends the connection, and the request is sent again on the next one.
@@ -189,6 +148,7 @@ func (c *muxConn) verify(sum uint32) error {
 // next reads the next RAFT frame up to its payload. It answers the PINGs that come before the frame.
 func (c *muxConn) next() (incoming, error) {
 	for {
+		c.frameBegan = 0
 		b, err := c.in.Peek(wire.HeaderBytes)
 		if err != nil {
 			return incoming{}, err
@@ -221,12 +181,7 @@ func (c *muxConn) next() (incoming, error) {
 				return incoming{}, err
 			}
 			c.in.Discard(size)
-			if f.Op == wire.OpPing {
-				c.mu.Lock()
-				c.small = p.AppendTo(c.small, wire.OpPong, f.Corr)
-				c.writeSoonLocked()
-				c.mu.Unlock()
-			}
+			c.pinged(f.Op, p, f.Corr)
 		default:
 			return incoming{}, fmt.Errorf("raft: a peer sent %s", f.Op)
 		}
@@ -272,7 +227,7 @@ func (c *muxConn) send(m message, corr uint32, mode sendMode) error {
 		return net.ErrClosed
 	}
 	r := wire.Raft{Group: m.group, Kind: m.kind, Payload: m.head}
-	if m.size == 0 {
+	if m.corr = corr; m.size == 0 && !m.entries {
 		at := len(c.small)
 		c.small = binary.LittleEndian.AppendUint32(r.AppendTo(c.small, corr), sum)
 		binary.LittleEndian.PutUint32(c.small[at:], uint32(len(c.small)-at-4))
@@ -301,6 +256,13 @@ func (c *muxConn) send(m message, corr uint32, mode sendMode) error {
 		c.wakeWriterLocked()
 	}
 	return nil
+}
+
+// withdraw removes a bulk frame from the queue, unless its write has begun.
+func (c *muxConn) withdraw(corr uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.bulk = slices.DeleteFunc(c.bulk, func(m message) bool { return m.corr == corr })
 }
 
 // writeSoonLocked makes another goroutine write the queue within gatherTime.
@@ -349,7 +311,7 @@ func (c *muxConn) writer() {
 }
 
 // busy reports whether several groups have appends in progress, so that more frames are likely to follow at once.
-func (c *muxConn) busy() bool { return c.appends.Load() > loneAppends }
+func (c *muxConn) busy() bool { return c.appends.Load() > nearAppends }
 
 func (c *muxConn) queuedLocked() bool { return !c.closed && len(c.small)+len(c.ready)+len(c.bulk) > 0 }
 
@@ -365,7 +327,9 @@ func (c *muxConn) writeLocked() {
 		size += c.ready[n].size
 	}
 	buffers = takeMessages(buffers, &c.ready, n)
-	buffers = takeMessages(buffers, &c.bulk, min(1, len(c.bulk)))
+	if len(c.bulk) > 0 && !slices.ContainsFunc(c.ready, func(m message) bool { return m.entries && m.group == c.bulk[0].group }) {
+		buffers = takeMessages(buffers, &c.bulk, 1)
+	}
 	c.small, c.spare = c.spare, nil
 	c.wrote = true
 	c.mu.Unlock()
@@ -410,6 +374,9 @@ func (c *muxConn) writeBuffers(buffers [][]byte) (err error) {
 func takeMessages(buffers [][]byte, queue *[]message, n int) [][]byte {
 	for _, m := range (*queue)[:n] {
 		buffers = append(append(buffers, m.head), m.body...)
+		if m.taken != nil {
+			close(m.taken)
+		}
 	}
 	*queue = slices.Delete(*queue, 0, n)
 	return buffers

@@ -27,7 +27,7 @@ func TestAppendsOfManyGroupsShareWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipe, _ := net.Pipe()
 		conn := &writeCounter{Conn: pipe}
-		s := newSession(t.Context(), conn, "2.1")
+		s := newSession(t.Context(), conn, "2.1", new(peerActivity))
 		defer s.end()
 		begin := func(group int) call {
 			entries := []*hraft.Log{{Index: 1, Term: 1, Data: []byte{7}}}
@@ -42,7 +42,7 @@ func TestAppendsOfManyGroupsShareWrites(t *testing.T) {
 			calls[group] = begin(group)
 		}
 		synctest.Wait()
-		if n := conn.writes.Swap(0); n <= loneAppends || n > 20 {
+		if n := conn.writes.Swap(0); n <= nearAppends || n > 20 {
 			t.Errorf("%d appends took %d writes", len(calls), n)
 		}
 		for _, c := range calls {

@@ -53,9 +53,11 @@ func (p generationPeers) Pipeline(group uint64, to ServerID) (hraft.AppendPipeli
 	return p.mux.Pipeline(group|p.bits, to)
 }
 
-func (p generationPeers) begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer {
-	return p.mux.begin(group|p.bits, to, req)
+func (p generationPeers) lane(group uint64, to ServerID) appendLane {
+	return p.mux.lane(group|p.bits, to)
 }
+
+func (p generationPeers) receiving(from ServerID) bool { return p.mux.receiving(from) }
 
 func (p generationPeers) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	return p.mux.tell(group|p.bits, to, req, mode)

@@ -3,13 +3,11 @@ package raft
 import (
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"syscall"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -55,11 +53,11 @@ func (l *link) run() {
 		cancel()
 		if err == nil {
 			began := time.Now()
-			s := newSession(l.ctx, conn, l.to)
+			s := newSession(l.ctx, conn, l.to, l.mux.activity(l.to))
 			l.set(s, false)
 			logger.Info("connected")
 			logged = false
-			err = s.run()
+			err = l.serve(s)
 			l.set(nil, false)
 			s.end()
 			if time.Since(began) > redialLimit {
@@ -82,6 +80,17 @@ func (l *link) run() {
 		}
 		pause = min(2*pause, redialLimit)
 	}
+}
+
+// serve runs both connections of the link until one of them is lost, and returns why.
+func (l *link) serve(control *session) error {
+	ctx, lost := context.WithCancelCause(l.ctx)
+	control.background.Go(func() {
+		lost(l.runData(ctx, control))
+		control.close()
+	})
+	lost(control.run())
+	return context.Cause(ctx)
 }
 
 // dialNow ends the wait before the next attempt.
@@ -145,141 +154,3 @@ func (l *link) session(ctx context.Context, wait bool) (*session, error) {
 		}
 	}
 }
-
-// session is the end of a connection that sends requests.
-type session struct {
-	*muxConn
-	to         ServerID
-	unanswered *semaphore.Weighted
-
-	callsMu sync.Mutex      // guards the fields below
-	calls   map[uint32]call // by Corr; nil once the connection has ended
-	corr    uint32
-}
-
-type incomingAnswer struct {
-	kind    uint8
-	payload []byte
-}
-
-func newSession(ctx context.Context, conn net.Conn, to ServerID) *session {
-	return &session{
-		muxConn: newMuxConn(ctx, conn), to: to,
-		calls: map[uint32]call{}, unanswered: semaphore.NewWeighted(unansweredBytes),
-	}
-}
-
-// run passes the answers to the calls that wait for them, until the connection is lost.
-func (s *session) run() error {
-	for {
-		f, err := s.next()
-		if err != nil {
-			return err
-		}
-		b, err := s.payload(f)
-		if err != nil {
-			return err
-		}
-		if answer := s.take(f.corr); answer != nil {
-			answer <- incomingAnswer{kind: f.kind, payload: b}
-		}
-	}
-}
-
-// take removes a call and returns its channel, or nil if nobody waits for the answer.
-func (s *session) take(corr uint32) chan incomingAnswer {
-	s.callsMu.Lock()
-	defer s.callsMu.Unlock()
-	c := s.calls[corr]
-	delete(s.calls, corr)
-	if c.entries {
-		s.appends.Add(-1)
-	}
-	return c.answer
-}
-
-// end closes the connection, fails the calls in progress and waits for everything that the connection has started.
-func (s *session) end() {
-	s.close()
-	s.callsMu.Lock()
-	calls := s.calls
-	s.calls = nil
-	s.callsMu.Unlock()
-	for _, c := range calls {
-		close(c.answer)
-	}
-	s.background.Wait()
-}
-
-// exchange sends a request and returns the answer.
-func (s *session) exchange(ctx context.Context, m message, mode sendMode) ([]byte, error) {
-	if m.size > bulkBytes {
-		n := int64(min(m.size, unansweredBytes))
-		if err := s.unanswered.Acquire(ctx, n); err != nil {
-			return nil, err
-		}
-		defer s.unanswered.Release(n)
-	}
-	c, err := s.begin(m, mode)
-	if err != nil {
-		return nil, err
-	}
-	return c.wait(ctx)
-}
-
-// noAnswer is the Corr of a request that gets no answer. Older builds answer it, and run drops that answer.
-const noAnswer = 0
-
-// call is a request that was sent.
-type call struct {
-	session *session
-	group   uint64
-	corr    uint32
-	entries bool                // it counts in muxConn.appends
-	answer  chan incomingAnswer // has one place; closed if the connection ends first
-}
-
-// begin sends a request. The session forgets the call when the answer arrives, also if nobody waits for it.
-func (s *session) begin(m message, mode sendMode) (call, error) {
-	c := call{session: s, group: m.group, entries: m.kind == kindAppend && m.size > 0, answer: make(chan incomingAnswer, 1)}
-	s.callsMu.Lock()
-	if s.calls != nil {
-		s.corr = max(s.corr+1, noAnswer+1)
-		c.corr = s.corr
-		s.calls[c.corr] = c
-		if c.entries {
-			s.appends.Add(1)
-		}
-	}
-	s.callsMu.Unlock()
-	if c.corr == noAnswer || s.send(m, c.corr, mode) != nil {
-		s.take(c.corr)
-		return call{}, &PeerError{Group: m.group, Server: s.to, reason: ErrNoPeer}
-	}
-	return c, nil
-}
-
-// wait returns the answer.
-func (c call) wait(ctx context.Context) ([]byte, error) {
-	select {
-	case a, ok := <-c.answer:
-		switch {
-		case !ok:
-			return nil, &PeerError{Group: c.group, Server: c.session.to, reason: connectionLost{}}
-		case a.kind == kindError:
-			return nil, decodeError(c.group, c.session.to, a.payload)
-		}
-		return a.payload, nil
-	case <-ctx.Done():
-		c.session.take(c.corr)
-		return nil, ctx.Err()
-	}
-}
-
-// connectionLost means that the other node may or may not have handled the request.
-type connectionLost struct{}
-
-func (connectionLost) Error() string {
-	return "raft: the connection was lost before the answer arrived"
-}
-func (connectionLost) Unwrap() error { return ErrUnknownOutcome }

@@ -35,18 +35,41 @@ func (m *Mux) Serve(conn net.Conn, from ServerID) {
 	m.mu.Unlock()
 	defer m.all.Done()
 
-	ctx, cancel := context.WithCancel(m.ctx)
+	ctx, cancel := context.WithCancel(context.WithValue(m.ctx, originKey{}, origin{from, m.ctx}))
 	s := &server{
-		mux: m, from: from, muxConn: newMuxConn(ctx, conn), slots: make(chan struct{}, maxServing), jobs: make(chan job),
+		mux: m, from: from, muxConn: newMuxConn(ctx, conn, m.activity(from)),
+		slots: make(chan struct{}, maxServing), jobs: make(chan job), queues: appendQueues{waiting: map[uint64][]job{}},
 		sender: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)},
 	}
 	err := s.run(ctx)
 	s.close()
 	cancel()
 	m.all.Go(s.background.Wait)
-	if m.ctx.Err() == nil && !errors.Is(err, io.EOF) {
+	if m.ctx.Err() == nil && !s.isData.Load() && !errors.Is(err, io.EOF) {
 		m.cfg.Logger.Info("another node's connection to this node was lost", zap.String("server", string(from)), zap.Error(err))
 	}
+}
+
+// origin is a value of the contexts that a Mux gives to Group.Serve. They end with the connection.
+type origin struct {
+	sender ServerID
+	mux    context.Context
+}
+
+type originKey struct{}
+
+// senderOf returns the server that has sent a request, or "" if no Mux has brought it.
+func senderOf(ctx context.Context) ServerID {
+	o, _ := ctx.Value(originKey{}).(origin)
+	return o.sender
+}
+
+// beyondConnection returns the context of the Mux that has brought a request, or else ctx.
+func beyondConnection(ctx context.Context) context.Context {
+	if o, ok := ctx.Value(originKey{}).(origin); ok {
+		return o.mux
+	}
+	return ctx
 }
 
 // server is the end of a connection that answers requests.
@@ -58,6 +81,7 @@ type server struct {
 	slots  chan struct{}   // one for each request that is being served
 	jobs   chan job        // to the goroutines that wait for a request
 	idle   atomic.Int32    // how many wait
+	queues appendQueues
 }
 
 // job is a request that has been read.
@@ -80,8 +104,13 @@ func (s *server) run(ctx context.Context) error {
 		if err != nil && !errors.Is(err, ErrRefused) {
 			return err
 		}
-		if r, ok := request.(*restRequest); ok {
+		switch r := request.(type) {
+		case *restRequest:
 			s.rest(ctx, f, r)
+			continue
+		case *roleRequest:
+			s.isData.Store(r.data)
+			s.answer(ctx, f, message{}, nil, sendWithoutBlocking)
 			continue
 		}
 		select {
@@ -90,6 +119,9 @@ func (s *server) run(ctx context.Context) error {
 			return net.ErrClosed
 		}
 		j := job{f, request, body, err}
+		if entriesOf(j) != nil && s.queues.add(j) {
+			continue
+		}
 		select {
 		case s.jobs <- j:
 		default:
@@ -101,12 +133,12 @@ func (s *server) run(ctx context.Context) error {
 // work serves j, and then further requests, until enough other goroutines wait for one.
 func (s *server) work(ctx context.Context, j job) {
 	for more := true; more; {
-		if j.refused == nil {
-			s.serve(ctx, j.frame, j.request, j.body)
+		if entriesOf(j) != nil {
+			s.serveAppends(ctx, j)
 		} else {
-			s.answer(ctx, j.frame, message{}, j.refused, sendNow)
+			s.serve(ctx, j)
+			<-s.slots
 		}
-		<-s.slots
 		if more = s.idle.Add(1) <= maxIdle; more {
 			j, more = <-s.jobs
 		}
@@ -141,29 +173,36 @@ func (s *server) request(f incoming) (request any, body []byte, err error) {
 	return asked{kind: b[0], data: b[1:]}, nil, nil
 }
 
-func (s *server) serve(ctx context.Context, f incoming, request any, body []byte) {
-	var answer message
-	if r, ok := request.(asked); ok {
-		b, err := s.mux.cfg.Ask(ctx, s.from, r.kind, r.data)
-		answer.add(b)
-		if err == nil {
+func (s *server) serve(ctx context.Context, j job) {
+	answer, err := message{}, j.refused
+	if r, ok := j.request.(asked); ok {
+		var b []byte
+		b, err = s.mux.cfg.Ask(ctx, s.from, r.kind, r.data)
+		if answer.add(b); err == nil {
 			err = answer.check()
 		}
-		s.answer(ctx, f, answer, err, sendNow)
-		return
+	} else if err == nil {
+		answer, err = s.serveGroup(ctx, j.frame.group, j.request, j.body)
 	}
-	if r, ok := request.(*hraft.AppendEntriesRequest); ok && len(r.Entries) > 0 {
-		s.appends.Add(1)
-		defer s.appends.Add(-1)
+	s.answer(ctx, j.frame, answer, err, modeOf(j.request))
+}
+
+// serveGroup returns the answer of a group to a request.
+func (s *server) serveGroup(ctx context.Context, group uint64, request any, body []byte) (answer message, _ error) {
+	g, err := s.mux.group(ctx, group)
+	if err != nil {
+		return answer, err
 	}
-	g, err := s.mux.group(ctx, f.group)
-	if err == nil {
-		var response any
-		if response, err = g.Serve(ctx, request, body); err == nil {
-			answer.head = encodeResponse(response)
-		}
+	response, err := g.Serve(ctx, request, body)
+	if err != nil {
+		return answer, err
 	}
-	s.answer(ctx, f, answer, err, modeOf(request))
+	if b := encodeResponse(response); len(b) > roomBytes { // the answers to appends overtake it
+		answer.add(b)
+	} else {
+		answer.head = b
+	}
+	return answer, nil
 }
 
 func (s *server) answer(ctx context.Context, f incoming, answer message, err error, mode sendMode) {

@@ -301,7 +301,7 @@ func TestAppendsWaitForAConnection(t *testing.T) {
 func TestSmallFramesPassLargeOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
-		from, to := newMuxConn(t.Context(), ours), newMuxConn(t.Context(), theirs)
+		from, to := newMuxConn(t.Context(), ours, new(peerActivity)), newMuxConn(t.Context(), theirs, new(peerActivity))
 		send := func(group uint64, size int) {
 			m := message{group: group, kind: kindForward, head: []byte("head")}
 			m.add(make([]byte, size))

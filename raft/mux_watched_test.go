@@ -163,7 +163,7 @@ func (c watchedConn) Write(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if f.Op == wire.OpRaft {
+		if f.Op == wire.OpRaft && rest[wire.HeaderBytes+1] != kindRole {
 			c.note(f.Corr, rest[wire.HeaderBytes:][:size])
 		}
 		rest = rest[wire.HeaderBytes+size:]

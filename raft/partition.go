@@ -66,7 +66,7 @@ type PartitionConfig struct {
 	QueueBytes int64
 	// InFlight is how many entries may be in raft's hands at a time. Default 1; at most MaxInFlight. With one, the next entry is filled
 	// while the current one is synced, and so gets as large as possible. With more, raft's main goroutine may sync the next entry before it
-	// commits the current one, which then waits for two syncs.
+	// commits the current one, which then waits for two syncs. More entries follow while these wait only for far replicas.
 	InFlight int
 	// Clock returns the time that records are stamped with. Default time.Now.
 	Clock func() time.Time
@@ -74,7 +74,7 @@ type PartitionConfig struct {
 	HeartbeatTimeout, ElectionTimeout, CommitTimeout, LeaderLease time.Duration
 }
 
-// MaxInFlight is the largest number of entries of one partition that may be in raft's hands: 4 MiB of batches.
+// MaxInFlight is the largest PartitionConfig.InFlight.
 const MaxInFlight = 4
 
 func (c PartitionConfig) withDefaults() PartitionConfig {
@@ -189,7 +189,8 @@ type Partition struct {
 	open   *outgoing
 	queued int64
 
-	inFlight []*outgoing // ordered by number; at most cfg.InFlight
+	inFlight []*outgoing // ordered by number
+	pace     pace
 	wait     producerWait
 	turn     turn
 	flights  map[uint64]*flight
@@ -241,7 +242,8 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,
 		CommitTimeout: cfg.CommitTimeout, LeaderLease: cfg.LeaderLease,
 		rule:  partitionRule{},
-		ready: func(g *Group) { p.group, p.to, g.logs.afterWrite = g, g, p.endTurn },
+		ready: func(g *Group) { p.group, p.to = g, g },
+		wrote: p.wrote,
 	})
 	if err != nil {
 		if p.group != nil {

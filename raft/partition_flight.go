@@ -31,6 +31,7 @@ type outgoing struct {
 	opened   time.Time // zero if there is no observer
 	sealed   time.Time
 	refused  bool // the entry is certainly not in the log and must be proposed again
+	written  bool // the entry is on this node's disk; only known while the replicas are far
 	finished bool // its batches were answered
 	futures  int  // futures of this entry that raft has not resolved yet
 }
@@ -73,10 +74,10 @@ func (r flightRange) holds(sequence uint64, b batchSum) bool {
 	return false
 }
 
-// submitQueuedLocked seals and submits entries from the queue, as long as InFlight allows it and the next entry need not wait for more
+// submitQueuedLocked seals and submits entries from the queue, as long as there is room and the next entry need not wait for more
 // batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would be void.
 func (p *Partition) submitQueuedLocked() {
-	for p.term != 0 && len(p.inFlight) < p.cfg.InFlight && !p.anyRefusedLocked() && !p.mustWaitLocked() {
+	for p.term != 0 && p.hasRoomLocked() && !p.anyRefusedLocked() && !p.mustWaitLocked() {
 		if p.open == nil && len(p.full) == 0 || !p.takeTurnLocked() {
 			break
 		}
@@ -138,7 +139,7 @@ func (p *Partition) sealLocked(o *outgoing) {
 
 // submitLocked gives a sealed entry to raft. It does not block, because Group.submit does not.
 func (p *Partition) submitLocked(o *outgoing) bool {
-	o.refused = false
+	o.refused, o.written = false, false
 	o.futures++
 	if err := p.to.submit(o.buf, o); err != nil {
 		o.futures--

@@ -41,10 +41,10 @@ func (p *Partition) timesOf(o *outgoing, e storage.Entry) EntryTimes {
 }
 
 // writeTimes records when the last few writes to the log began and ended. It has room for more entries than can be stored but not yet
-// applied: MaxInFlight of a partition, and a few that raft writes itself.
+// applied: maxPipelined of a partition, and a few that raft writes itself.
 type writeTimes struct {
 	mu   sync.Mutex // used by raft's main goroutine and by the FSM goroutine
-	ring [4 * MaxInFlight]writeTime
+	ring [maxPipelined + reservedSlots]writeTime
 	next int
 }
 

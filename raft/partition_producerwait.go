@@ -49,7 +49,7 @@ func (p *Partition) startWaitLocked(o *outgoing) {
 	if batches < fewBatches {
 		wait /= 2
 	}
-	if batches == 1 || len(p.inFlight)+len(p.full) > 0 || int64(len(o.buf))+p.queued > waitBytes || wait < minWait {
+	if batches == 1 || p.pace.far.Load() || len(p.inFlight)+len(p.full) > 0 || int64(len(o.buf))+p.queued > waitBytes || wait < minWait {
 		return
 	}
 	if c.toSkip > 0 {

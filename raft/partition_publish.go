@@ -36,7 +36,7 @@ func (p *Partition) Flush() {
 }
 
 func (p *Partition) flushLocked() {
-	if len(p.inFlight) < p.cfg.InFlight {
+	if p.hasRoomLocked() {
 		p.submitQueuedLocked()
 	}
 }

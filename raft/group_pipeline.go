@@ -1,0 +1,269 @@
+package raft
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// pipeline sends entries to one follower before raft asks for that. followers.mu guards it.
+//
+// raft sends an append only after the answer to the last one, and only after the leader's own sync. So once a follower
+// has accepted an append, the pipeline sends what follows: old entries from the log, and new ones while the leader syncs
+// them (Raft thesis, §10.2.1 and §10.2.2). When raft sends the same entries, it gets the answer to the pipeline's append.
+//
+//	StoreLogs    sendEarly ── write, fdatasync ──▶ returns
+//	follower        └──────── write, fdatasync ──────────▶ answers
+//	replicator                                     AppendEntries ─┴─▶ raft counts the follower
+//
+// Any failure closes the pipeline. raft's own appends then find out where the follower's log ends.
+//
+// raft still counts each replica only after that replica's sync, and followers only after the leader's. So nothing is
+// committed earlier than it would be on a faster network. If the leader fails during its sync, followers may have entries
+// that it lacks. No client got an ack for them, and the leader never leads in that term again, so it cannot give their
+// indexes to others.
+type pipeline struct {
+	ctx    context.Context // ends when the pipeline is closed
+	cancel context.CancelFunc
+	lane   appendLane
+
+	sent    []*sentAppend // oldest first; raft has not got their answers
+	end     position      // the last entry that was sent
+	bytes   int           // payload of sent
+	loading bool          // the last append of sent is not on its way yet
+	awaited bool          // raft waits for the first one; it briefly has two replicators for a server that is added again
+	size    int           // how much payload the next append from the log may have
+}
+
+// sentAppend is an append of a pipeline. It keeps no payload.
+type sentAppend struct {
+	prev, commit uint64
+	await        awaitAnswer
+
+	// These are set before await returns without an error.
+	last    hraft.Log
+	bytes   int
+	current time.Time // when last was the end of the leader's log; zero if it was not
+}
+
+const (
+	// nearAppends is the depth of the pipeline to a near follower. With less, the slower follower would always be one
+	// sync behind. With more, it would get many small appends instead of a few large ones.
+	nearAppends = 2
+	// farAppends and pipelineBytes limit the pipeline to a follower that is at least farRoundTrip away.
+	farAppends    = 64
+	pipelineBytes = 16 << 20
+	farRoundTrip  = time.Millisecond
+	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, so a slow connection that breaks
+	// again and again still completes most of its appends.
+	firstAppendBytes = 16 << 10
+)
+
+// far reports whether the pipeline is open and the follower is far.
+func (p *pipeline) far() bool { return p != nil && p.lane.roundTrip() >= farRoundTrip }
+
+// hasRoom reports whether the pipeline is open and may send another append.
+func (p *pipeline) hasRoom() bool {
+	return p != nil && !p.loading && (len(p.sent) < nearAppends ||
+		p.far() && len(p.sent) < farAppends && p.bytes < pipelineBytes && !p.lane.crowded())
+}
+
+// noteSent records the entries of the newest append.
+func (p *pipeline) noteSent(a *sentAppend, entries []*hraft.Log) {
+	last := entries[len(entries)-1]
+	a.last, a.bytes = hraft.Log{Index: last.Index, Term: last.Term}, payloadBytes(entries)
+	p.end, p.bytes = position{storage.Term(last.Term), storage.Index(last.Index)}, p.bytes+a.bytes
+}
+
+// openPipeline starts a pipeline after the last entry that f has accepted, unless f has one.
+func (t *transport) openPipeline(f *follower) {
+	if !t.group.isMember(ServerID(f.id)) {
+		return
+	}
+	s := &t.followers
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.pipeline != nil || s.byServer[f.id] != f || f.matched == 0 {
+		return
+	}
+	if lane := t.group.lane(ServerID(f.id)); lane != nil {
+		p := &pipeline{lane: lane, size: firstAppendBytes, end: position{storage.Term(f.term), storage.Index(f.matched)}}
+		p.ctx, p.cancel = context.WithCancel(s.ctx)
+		f.pipeline = p
+		t.fillLocked(f)
+	}
+}
+
+func (f *follower) closePipelineLocked() {
+	if f.pipeline != nil {
+		f.pipeline.cancel()
+		f.pipeline = nil
+	}
+}
+
+// closePipelines closes the pipelines of the servers that match.
+func (s *followers) closePipelines(match func(hraft.ServerID) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, f := range s.byServer {
+		if match(id) {
+			f.closePipelineLocked()
+		}
+	}
+}
+
+// sendEarly sends entries that this replica is about to write, if it leads. raft's main goroutine calls it, so the answer
+// of State holds until StoreLogs returns. It does not block.
+func (g *Group) sendEarly(logs []*hraft.Log) {
+	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader && mayGoEarly(logs) {
+		r.trans.fill(logs)
+	}
+}
+
+// wrote is called when entries are durable on this replica.
+func (g *Group) wrote(logs []*hraft.Log) {
+	var roundTrip time.Duration
+	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader {
+		r.trans.fill(nil)
+		roundTrip = r.trans.quorumRoundTrip()
+	}
+	if g.cfg.wrote != nil {
+		g.cfg.wrote(logs, roundTrip)
+	}
+}
+
+// quorumRoundTrip returns how long the network delays a commit; 0 if that is unknown.
+func (t *transport) quorumRoundTrip() time.Duration {
+	t.followers.mu.Lock()
+	defer t.followers.mu.Unlock()
+	times := make([]time.Duration, 1, 8) // the first is the leader's
+	for id, f := range t.followers.byServer {
+		if f.pipeline != nil && len(f.pipeline.sent) < farAppends && !t.group.isLearner(ServerID(id)) &&
+			(f.pipeline.far() || time.Since(f.current) < currentFor) { // a near follower that lags does not help
+			times = append(times, f.pipeline.lane.roundTrip())
+		}
+	}
+	slices.Sort(times)
+	if others := int(t.group.voters.Load()) / 2; others < len(times) {
+		return times[others]
+	}
+	return 0
+}
+
+// mayGoEarly reports whether the entries are commands that fit into one request. Changes of membership wait for the
+// leader's disk.
+func mayGoEarly(logs []*hraft.Log) bool {
+	return !slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type != hraft.LogCommand }) &&
+		len(logs) <= maxAppendEntries && (len(logs) == 1 || payloadBytes(logs) <= maxAppendBytes)
+}
+
+// fill lets all pipelines send. writing are the entries that the leader is writing and that may go early.
+func (t *transport) fill(writing []*hraft.Log) {
+	s := &t.followers
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.writing = writing
+	for _, f := range s.byServer {
+		t.fillLocked(f)
+	}
+}
+
+// fillLocked sends f the next append, if there are entries for it and its pipeline has room. It does not block.
+func (t *transport) fillLocked(f *follower) {
+	g, s, p := t.group, &t.followers, f.pipeline
+	if !p.hasRoom() || p.ctx.Err() != nil || g.Failed() != nil {
+		return
+	}
+	early := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.index)+1 &&
+		!g.isLearner(ServerID(f.id))
+	if !early && p.end.index >= g.cfg.Log.Bounds().Last {
+		return
+	}
+	req := t.appendAfter(f, s.term, uint64(g.commitIndex()))
+	req.PrevLogEntry, req.PrevLogTerm = uint64(p.end.index), uint64(p.end.term)
+	a := &sentAppend{prev: req.PrevLogEntry, commit: req.LeaderCommitIndex}
+	p.sent, f.sentCommit = append(p.sent, a), max(f.sentCommit, min(a.commit, f.matched))
+	if early {
+		req.Entries, a.current = s.writing, time.Now()
+		if a.await = p.lane.trySend(&req); a.await != nil {
+			p.noteSent(a, req.Entries)
+			return
+		}
+	}
+	size, sent := p.size, make(chan awaitAnswer, 1)
+	p.loading = true
+	a.await = func(ctx context.Context, resp *hraft.AppendEntriesResponse) error { return (<-sent)(ctx, resp) }
+	s.calls.Go(func() { sent <- t.loadAndSend(f, p, a, &req, size) })
+}
+
+// loadAndSend sends an append that has to wait for the disk, the throttle or the connection, and then continues with the
+// next one. If req has no entries, it gets about size bytes from the log. After an error, the pipeline sends no more.
+func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int) awaitAnswer {
+	g := t.group
+	if len(req.Entries) == 0 {
+		now, end := time.Now(), g.cfg.Log.Bounds().Last
+		if err := g.loadNext(req, end, size); err != nil {
+			return answerWith(nil, err)
+		}
+		if last, _ := lastOf(req); last == uint64(end) {
+			a.current = now
+		}
+	}
+	await, err := t.sendLoaded(f, p, req)
+	if err != nil {
+		return answerWith(nil, err)
+	}
+	t.followers.mu.Lock()
+	defer t.followers.mu.Unlock()
+	p.noteSent(a, req.Entries)
+	p.loading = false
+	t.fillLocked(f)
+	return await
+}
+
+// sendLoaded returns when the next append can no longer overtake req.
+func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
+	if err := t.slowDown(p.ctx, f, payloadBytes(req.Entries)); err != nil {
+		return nil, err
+	}
+	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
+		var resp hraft.AppendEntriesResponse
+		err := t.sendOutline(p.ctx, f, req, &resp)
+		return answerWith(&resp, nil), err
+	}
+	return p.lane.send(p.ctx, req)
+}
+
+// answerFromPipeline reports whether f has accepted an append of its pipeline that begins as req does. It then changes
+// req to end as that append does, because raft continues after the last entry of req. Otherwise it closes the pipeline.
+func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
+	s := &t.followers
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := f.pipeline
+	if p == nil || p.awaited || len(p.sent) == 0 || p.sent[0].prev != req.PrevLogEntry {
+		f.closePipelineLocked()
+		return false
+	}
+	a := p.sent[0]
+	p.awaited, f.appending, f.heartbeats = true, true, 0
+	s.mu.Unlock()
+	err := a.await(p.ctx, resp)
+	s.mu.Lock()
+	if p.awaited = false; err != nil || !resp.Success {
+		f.closePipelineLocked()
+		f.appending, f.broke = false, connectionBroke(err)
+		return false
+	}
+	req.Entries, req.LeaderCommitIndex = append(req.Entries[:0], &a.last), a.commit
+	p.sent, p.bytes, p.size = slices.Delete(p.sent, 0, 1), p.bytes-a.bytes, min(p.size+a.bytes, maxAppendBytes)
+	if !a.current.IsZero() {
+		f.current = a.current
+	}
+	t.fillLocked(f)
+	return true
+}

@@ -1,0 +1,88 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// sizedRecordsRequest is a RecordsRequest that says about how large the answer may be.
+type sizedRecordsRequest struct {
+	RecordsRequest
+	bytes int // at most maxRecordsBytes
+}
+
+const (
+	maxRecordsBytes = 8 << 20
+	// fetchAttempts is how often a replica may refuse a request for records before the follower gives up.
+	fetchAttempts = 5
+	fetchPause    = 200 * time.Millisecond
+)
+
+// recordCopy fetches the records [at, end) of another replica, one answer after the other. It asks for answers that take
+// several round trips, so a long link is busy most of the time. On a narrow link they stay small, so little is lost with
+// a connection.
+type recordCopy struct {
+	group   *Group
+	server  ServerID
+	at, end storage.Offset
+	bytes   int // for the next answer; 0 if the server knows no sizedRecordsRequest
+}
+
+func (g *Group) copyRecords(server ServerID, from, to storage.Offset) *recordCopy {
+	c := &recordCopy{group: g, server: server, at: from, end: to}
+	if _, ok := g.cfg.Peers.(directPeers); ok {
+		c.bytes = firstAppendBytes
+	}
+	return c
+}
+
+// each calls add with the entries of each answer. It repeats a failed request as long as retry returns true.
+func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, retry func(error) bool) error {
+	for c.at < c.end {
+		a, err := c.ask(ctx)
+		switch {
+		case err != nil && retry(err) && sleep(ctx, fetchPause):
+			continue
+		case err != nil:
+			return err
+		case a.Next <= c.at:
+			return malformed("message", "records up to offset %d after a request from %d", a.Next, c.at)
+		}
+		if err := add(a.Entries); err != nil {
+			return err
+		}
+		c.at = a.Next
+	}
+	return nil
+}
+
+func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
+	req, began := RecordsRequest{From: c.at, To: c.end}, time.Now()
+	if c.bytes > 0 {
+		err = c.group.call(ctx, c.server, &sizedRecordsRequest{req, c.bytes}, &a, nil)
+		if c.resize(time.Since(began), err); !errors.Is(err, ErrRefused) {
+			return a, err
+		}
+	}
+	if err = c.group.call(ctx, c.server, &req, &a, nil); err == nil {
+		c.bytes = 0
+	}
+	return a, err
+}
+
+// resize chooses the size of the next answer.
+func (c *recordCopy) resize(took time.Duration, err error) {
+	var roundTrip time.Duration
+	if lane := c.group.lane(c.server); lane != nil {
+		roundTrip = lane.roundTrip()
+	}
+	switch {
+	case err != nil || took > max(time.Second, 16*roundTrip):
+		c.bytes = max(c.bytes/2, firstAppendBytes)
+	case took < 6*roundTrip || took < time.Second/4 && c.bytes < recordsBytes:
+		c.bytes = min(2*c.bytes, maxRecordsBytes)
+	}
+}

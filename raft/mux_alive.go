@@ -1,0 +1,164 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// pingAfter is how long this end may send nothing before it sends a PING.
+	pingAfter = 250 * time.Millisecond
+	// lostAfter is how long nothing may arrive before the connection counts as lost.
+	lostAfter = 2 * time.Second
+	// dataPingAfter and dataLostAfter hold for a data connection, as long as bytes of that node arrive on another one.
+	dataPingAfter = time.Second
+	dataLostAfter = 10 * time.Second
+	// starvedFor is how long a slow frame on one connection excuses the silence of the others of that node.
+	starvedFor = 30 * time.Second
+)
+
+var errSilent = errors.New("raft: nothing arrived from the other node for too long")
+
+// peerActivity is what all connections with one node have seen. The times are Unix nanoseconds.
+type peerActivity struct {
+	heard atomic.Int64 // when the last bytes arrived
+	slow  atomic.Int64 // when bytes last arrived of a frame that has taken longer than pingAfter
+}
+
+// activity returns the peerActivity of a server.
+func (m *Mux) activity(of ServerID) *peerActivity {
+	a, _ := m.peers.LoadOrStore(of, new(peerActivity))
+	return a.(*peerActivity)
+}
+
+// receiving implements directPeers.
+func (m *Mux) receiving(from ServerID) bool {
+	return since(m.activity(from).slow.Load()) < dataLostAfter
+}
+
+func since(unixNano int64) time.Duration { return time.Since(time.Unix(0, unixNano)) }
+
+// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do
+// so, because a large frame delays the PINGs of its sender, but not those of its receiver.
+func (c *muxConn) keepAlive(ctx context.Context) {
+	tick := time.NewTicker(pingAfter)
+	defer tick.Stop()
+	for n := 1; ; n++ {
+		select {
+		case <-tick.C:
+			if c.silent() {
+				c.close()
+				return
+			}
+			if c.isData.Load() {
+				tick.Reset(dataPingAfter)
+			}
+			c.mu.Lock()
+			if c.measures && n%2 == 0 {
+				c.sendTimedPingLocked()
+			} else if !c.wrote {
+				c.sendPingLocked(wire.OpPing, wire.Ping{}, 0)
+			}
+			c.wrote = false
+			c.mu.Unlock()
+		case <-ctx.Done():
+			c.close()
+			return
+		case <-c.ended:
+			return
+		}
+	}
+}
+
+// silent reports whether the connection counts as lost.
+func (c *muxConn) silent() bool {
+	if c.isData.Load() {
+		return c.silence() > dataLostAfter || since(c.peer.heard.Load()) > lostAfter
+	}
+	return c.silence() > lostAfter
+}
+
+// silence returns for how long nothing has arrived. On a narrow link, the packets of one connection can crowd out those
+// of the others, so a slow frame counts for all of them.
+func (c *muxConn) silence() time.Duration {
+	heard := c.heard.Load()
+	return since(max(heard, min(c.peer.slow.Load(), heard+int64(starvedFor))))
+}
+
+// Read reads from the connection, for c.in.
+func (c *muxConn) Read(b []byte) (int, error) {
+	n, err := c.conn.Read(b)
+	if n > 0 {
+		c.arrived()
+	} else if err != nil && c.silent() {
+		err = errSilent
+	}
+	return n, err
+}
+
+// arrived notes that bytes have arrived. The goroutine that reads calls it.
+func (c *muxConn) arrived() {
+	now := time.Now().UnixNano()
+	c.heard.Store(now)
+	c.peer.heard.Store(now)
+	if c.frameBegan == 0 {
+		c.frameBegan = now
+	} else if now-c.frameBegan > int64(pingAfter) {
+		c.peer.slow.Store(now)
+	}
+}
+
+// measure makes this end measure the round trip from now on.
+func (c *muxConn) measure() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.measures = true
+	c.sendTimedPingLocked()
+}
+
+// sendTimedPingLocked sends a PING whose Corr is the time.
+func (c *muxConn) sendTimedPingLocked() { c.sendPingLocked(wire.OpPing, wire.Ping{}, c.clock()) }
+
+// clock returns the age of the connection in microseconds. It wraps around, and is never 0.
+func (c *muxConn) clock() uint32 { return uint32(time.Since(c.opened).Microseconds()) | 1 }
+
+// sendPingLocked sends a PING or a PONG. One without a Corr waits for other frames.
+func (c *muxConn) sendPingLocked(op wire.Op, p wire.Ping, corr uint32) {
+	if c.small = p.AppendTo(c.small, op, corr); corr == 0 {
+		c.writeSoonLocked()
+	} else if !c.writing {
+		c.wakeWriterLocked()
+	}
+}
+
+// pinged handles a PING or a PONG.
+func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
+	if op == wire.OpPing {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.sendPingLocked(wire.OpPong, p, corr)
+	} else if corr != 0 {
+		c.trips.add(time.Duration(c.clock()-corr) * time.Microsecond)
+	}
+}
+
+// roundTrips holds the round trips of the last four seconds. The shortest one has waited least for a busy CPU.
+type roundTrips struct {
+	recent [8]time.Duration // only the goroutine that reads uses recent and count
+	count  int
+	least  atomic.Int64
+}
+
+func (r *roundTrips) add(d time.Duration) {
+	r.recent[r.count%len(r.recent)] = d
+	r.count++
+	r.least.Store(int64(slices.Min(r.recent[:min(r.count, len(r.recent))])))
+}
+
+// shortest returns 0 before the first measurement.
+func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
