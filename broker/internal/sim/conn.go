@@ -225,6 +225,13 @@ func (c *conn) Close() error {
 	return nil
 }
 
+func (c *conn) resetLocked() {
+	c.out.bytes, c.out.unsent.data = c.out.bytes-len(c.out.unsent.data), nil
+	c.out.sendLocked(nil, syscall.ECONNRESET)
+	c.in.chunks, c.in.unsent, c.in.bytes, c.in.ended = nil, chunk{}, 0, false
+	c.in.sendLocked(nil, syscall.ECONNRESET)
+}
+
 func (c *conn) closeLocked() {
 	c.closed = true
 	c.in.wakeLocked()

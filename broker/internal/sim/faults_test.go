@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"math/rand/v2"
+	"net/netip"
 	"strings"
 	"syscall"
 	"time"
@@ -37,7 +38,10 @@ var faults = map[string]func(*trial, *machine){
 	"slownet": func(r *trial, _ *machine) {
 		r.net.SetLink(Link{r.link.Delay, 80 * time.Millisecond, LAN.BytesPerSecond})
 	},
-	"narrownet": func(r *trial, _ *machine) { r.net.SetLink(Link{r.link.Delay, LAN.Jitter, 200_000}) },
+	"narrownet":  func(r *trial, _ *machine) { r.net.SetLink(Link{r.link.Delay, LAN.Jitter, 200_000}) },
+	"farnode":    func(_ *trial, m *machine) { m.setRoutes(Link{75 * time.Millisecond, LAN.Jitter, LAN.BytesPerSecond}) },
+	"narrownode": func(r *trial, m *machine) { m.setRoutes(Link{r.link.Delay, LAN.Jitter, 4 << 10 << rand.N(5)}) },
+	"resetone":   func(r *trial, m *machine) { r.net.resetOne(m.ip) },
 
 	// Disks.
 	"slowdisk": func(_ *trial, m *machine) { m.disk.SyncTime = pick(200*time.Millisecond, 800*time.Millisecond) },
@@ -105,6 +109,24 @@ func (r *trial) cutClients(m *machine) {
 func (r *trial) resetConnections(m *machine) {
 	if m.run != nil {
 		m.run.host.Reset()
+	}
+}
+
+// resetOne breaks one connection between an address and another host, and leaves the others.
+func (n *Network) resetOne(ip netip.Addr) {
+	defer n.lock()()
+	for _, i := range rand.Perm(len(n.conns)) {
+		if c := n.conns[i]; c.host.IP == ip && c.peer.host != c.host && !c.closed {
+			c.resetLocked()
+			return
+		}
+	}
+}
+
+// setRoutes sets the links between a machine and all others.
+func (m *machine) setRoutes(l Link) {
+	for _, other := range m.w.machines {
+		m.w.net.SetRoute(m.ip, other.ip, l)
 	}
 }
 

@@ -50,10 +50,7 @@ func (h *Host) Reset() {
 func (h *Host) resetLocked() {
 	for _, c := range h.net.conns {
 		if c.host == h && c.peer.host != h {
-			c.out.bytes, c.out.unsent.data = c.out.bytes-len(c.out.unsent.data), nil
-			c.out.sendLocked(nil, syscall.ECONNRESET)
-			c.in.chunks, c.in.unsent, c.in.bytes, c.in.ended = nil, chunk{}, 0, false
-			c.in.sendLocked(nil, syscall.ECONNRESET)
+			c.resetLocked()
 		}
 	}
 }
