@@ -242,6 +242,8 @@ func TestServerRefusedDirectory(t *testing.T) {
 
 	free := t.TempDir()
 	spawn(t, "", "server", "--data", free, "--listen", n.Addr().String()).ends(problem.ExitError, n.Addr().String()+" is in use", "--listen")
+	spawn(t, "", "server", "--data", free, "--listen", "127.0.0.1:0", "--advertise-external", n.Addr().String()).
+		ends(problem.ExitError, n.Addr().String()+" is in use")
 	letter := filepath.Join(foreign, "letter.txt")
 	spawn(t, "", "server", "--data", letter, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "the node did not start", "do:  name a directory: "+letter+" is a file")
 	spawn(t, "", "dev", filepath.Join(letter, "below"), "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "do:  name a directory: ")

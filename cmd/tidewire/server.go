@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"os/signal"
 	"strings"
@@ -278,6 +279,11 @@ func (v *server) notStarted(err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.What = "the node did not start: " + v.listen + " is in use"
 		p.Err = errors.New("another process listens there, perhaps another node")
+		_, port, _ := net.SplitHostPort(v.listen)
+		if e, ok := errors.AsType[*net.OpError](err); ok && e.Addr != nil && !strings.HasSuffix(e.Addr.String(), ":"+port) {
+			p.What = "the node did not start: " + e.Addr.String() + " is in use"
+			p.Todo = "stop that process, or change the setting that has this port"
+		}
 	case strings.Contains(err.Error(), "insecure"):
 		p.Todo = "listen on 127.0.0.1, or allow it with --insecure"
 	case p.Code == problem.ExitDataDir && p.ID != explain.ClusterRefused:
