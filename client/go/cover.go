@@ -17,6 +17,7 @@ import (
 // chooseNode returns the connection to the node at which to subscribe: the one that has all matching
 // partitions, or else the most. Among these, it prefers a node that leads none of the partitions,
 // because leaders are busy with publishers. Among equal nodes, it chooses another one each time.
+// A node in the client's zone comes before all of these.
 func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
 	c := s.c
 	cn, err := c.main(ctx)
@@ -56,7 +57,7 @@ func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
 		nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
 	}
 	slices.SortStableFunc(nodes, func(a, b uint64) int { return cmp.Or(has[b]-has[a], leads[a]-leads[b]) })
-	c.sortAvoidedLast(nodes)
+	c.sortForReading(nodes)
 	return nodes
 }
 

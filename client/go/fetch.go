@@ -168,6 +168,9 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 		if !anotherMayAnswer(e) || ctx.Err() != nil || c.ctx.Err() != nil {
 			return nil, false, e
 		}
+		if cn != nil && errors.Is(e, ErrNotLeader) { // the replica is cut off or lags
+			c.avoid(cn)
+		}
 		err = e
 	}
 	if out != nil {

@@ -48,6 +48,7 @@ func (s State) String() string {
 
 type config struct {
 	name            string
+	zone            string
 	idempotent      bool
 	compress        bool
 	maxInFlight     int

@@ -48,6 +48,7 @@ type Subscription struct {
 
 	atLeader     bool      // see AtLeader
 	askedLeaders time.Time // when followLeadersLocked last asked; guarded by mu
+	askedZone    time.Time // the same for returnToZoneLocked
 
 	mu             sync.Mutex
 	start          wire.Start
@@ -424,6 +425,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	key := partitionKey{h.Stream, h.Partition}
 	misplaced := s.atLeader && !b.fromLeader(key, runs)
+	outside := b.outsideZone()
 	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b}
 	if own != nil {
 		b.cn.bufferKept = true
@@ -460,6 +462,9 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	s.received[key] = max(s.received[key], h.Next)
 	s.addLocked(it)
+	if outside {
+		b.returnToZoneLocked()
+	}
 	if misplaced {
 		s.followLeadersLocked(b.cn.welcome.Node)
 	}

@@ -26,6 +26,7 @@ type topology struct {
 
 	mu       sync.RWMutex
 	nodes    map[uint64]string // addresses
+	zones    map[uint64]string // by node
 	streams  map[uint64]*stream
 	names    map[string]*stream
 	routes   map[string]*route
@@ -68,6 +69,7 @@ type place struct {
 func (t *topology) init(c *Client) {
 	t.c = c
 	t.nodes = make(map[uint64]string)
+	t.zones = make(map[uint64]string)
 	t.streams = make(map[uint64]*stream)
 	t.names = make(map[string]*stream)
 	t.routes = make(map[string]*route)
@@ -80,6 +82,9 @@ func (t *topology) learn(top *wire.Topology) {
 	for _, n := range top.Nodes {
 		if n.Address != "" {
 			t.nodes[n.ID] = n.Address
+		}
+		if top.Version > 2 { // older nodes name no zones
+			t.zones[n.ID] = n.Zone
 		}
 	}
 	for i := range top.Streams {
@@ -169,7 +174,7 @@ func (st *stream) clearLeader(partition uint32, node uint64) {
 
 // readOrder returns the nodes that have a replica of a partition, in the order in which
 // to ask them. Followers come first, because the leader is busy with publishers. Another
-// follower is the first each time. Nodes that could not be reached recently come last.
+// follower is the first each time. sortForReading has the last word.
 func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
 	_, at := st.placeOf(partition)
 	if len(at.replicas) < 2 {
@@ -185,7 +190,7 @@ func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
 	if at.leader != 0 {
 		nodes = append(nodes, at.leader)
 	}
-	c.sortAvoidedLast(nodes)
+	c.sortForReading(nodes)
 	return nodes
 }
 

@@ -17,14 +17,19 @@ var ErrUnreachable = errors.New("the client cannot reach a leader")
 // noteUnreachable records that a search for a node has failed.
 func (c *Client) noteUnreachable(node uint64, why error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if c.conns[node] != nil {
+		c.mu.Unlock()
 		return
 	}
 	c.avoidLocked(node)
 	p := c.penalties[node]
+	first := p.unreachable == ""
 	p.unreachable = strings.TrimPrefix(why.Error(), "tidewire: ")
 	c.penalties[node] = p
+	c.mu.Unlock()
+	if first {
+		c.cfg.logger.Warn("no address leads to a node", "node", node, "error", why)
+	}
 }
 
 // Unreachable returns an ErrUnreachable if the client has failed to connect to the leader of any partition in the last

@@ -98,6 +98,7 @@ func FuzzBody(f *testing.F) {
 		f.Add(uint8(frame.Op)|frame.Version<<7, frame.Body)
 		if frame.Op == OpTopology {
 			f.Add(uint8(0x7f), frame.Body)
+			f.Add(uint8(0xff), frame.Body)
 		}
 	}
 	f.Add(uint8(OpTopology), []byte{1, 0, 0x80, 0x80, 0x80, 0x80, 0x10})
@@ -106,7 +107,7 @@ func FuzzBody(f *testing.F) {
 		version := op >> 7
 		op &= 0x7f
 		if op == 0x7f { // no op has this number
-			op, version = uint8(OpTopology), 2
+			op, version = uint8(OpTopology), 2+version
 		}
 		b := newBody(Op(op), version)
 		if b == nil {

@@ -130,6 +130,8 @@ var vectors = []vector{
 		ID: 5, Name: "a", MapVersion: 8, Replicas: 1, Subjects: []string{"a"},
 		Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, HighWatermark: 100, Replicas: NodeListOf(2), Skipped: 10}},
 	}}}}},
+	{"topology_zones", OpTopology, 1, &topologyBody{Topology{Version: 3, MapVersion: 12,
+		Nodes: []NodeInfo{{ID: 2, Address: "b:1", Bits: NodeSelf, Zone: "eu"}}}}},
 	{"stream_create", OpCreate, 2, &createBody{CreateStream{
 		Name: "orders", Partitions: 4, Replicas: 3,
 		Retention: Retention{MaxAge: time.Hour, MaxBytes: 1 << 30, MaxRecords: 1_000_000}, Subjects: []string{"orders.*"},

@@ -57,6 +57,8 @@ const (
 	FeatureSkipped Features = 32768
 	// FeatureLinks is for long and narrow links. It adds DISTANCE, and PONGs that say that the client's bytes arrive.
 	FeatureLinks Features = 65536
+	// FeatureZones adds the zone of each node to TOPOLOGY, in version 3 of its body. It needs FeatureSkipped.
+	FeatureZones Features = 131072
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -71,7 +71,7 @@ func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	Version    uint8  // version of the body: 0, 1 with FeatureReplicas, or 2 with FeatureSkipped; set it before encoding or decoding
+	Version    uint8  // version of the body: 0, 1 with FeatureReplicas, 2 with FeatureSkipped, or 3 with FeatureZones; set it before encoding or decoding
 	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
@@ -80,10 +80,13 @@ type Topology struct {
 // NodeInfo is one node of the cluster.
 //
 //	ID uvarint | Address string | Bits u8
+//
+// In version 3 of the body, Zone string follows.
 type NodeInfo struct {
 	ID      uint64
 	Address string // host:port for clients
 	Bits    NodeBits
+	Zone    string // version 3; empty if the node has none
 }
 
 // NodeBits describe a node. Undefined bits are zero.
@@ -197,6 +200,9 @@ func (t *Topology) AppendTo(dst []byte, corr uint32, flags Flags) []byte {
 		dst = binary.AppendUvarint(dst, n.ID)
 		dst = appendText(dst, n.Address, MaxText)
 		dst = append(dst, byte(n.Bits))
+		if t.Version > 2 {
+			dst = appendText(dst, n.Zone, MaxText)
+		}
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(t.Streams)))
 	for i := range t.Streams {
@@ -276,6 +282,9 @@ func (t *Topology) Decode(body []byte) error {
 	t.Nodes = sized[NodeInfo](nodes)
 	for range nodes {
 		n := NodeInfo{ID: d.uvarint("node id"), Address: d.text("address", MaxText), Bits: NodeBits(d.u8("node bits"))}
+		if t.Version > 2 {
+			n.Zone = d.text("zone", MaxText)
+		}
 		if n.Bits&^(NodeSelf|NodeDraining) != 0 {
 			d.fail("undefined node bits %#x", uint8(n.Bits))
 		}

@@ -81,14 +81,21 @@ func (s *session) topologyVersion() uint8 {
 		return 0
 	case s.features&wire.FeatureSkipped == 0:
 		return 1
+	case s.features&wire.FeatureZones == 0:
+		return 2
 	}
-	return 2
+	return 3
 }
 
 func (srv *Server) appendTopology(b []byte, side base.Side, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
 	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
 		t.Streams = append(t.Streams, srv.replicas.Describe(st, looked))
+	}
+	for i, n := range t.Nodes {
+		if m := state.Nodes[n.ID]; m != nil {
+			t.Nodes[i].Zone = m.Zone
+		}
 	}
 	if srv.replicas.OutOfDate(t.Streams) {
 		t.Nodes[0].Bits |= wire.NodeDraining // the first is this node
