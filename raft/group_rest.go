@@ -165,6 +165,12 @@ func (r *run) follows(req *restRequest) bool {
 // rests reports whether this replica rests as a follower.
 func (t *transport) rests() bool { return t.rest.wake.Load() != nil }
 
+// FollowerRests reports whether this replica rests as a follower. It then has all that its leader has committed.
+func (g *Group) FollowerRests() bool {
+	r := g.current()
+	return r != nil && r.trans.rests()
+}
+
 // wake ends the rest of this replica, if it has one.
 func (t *transport) wake() {
 	t.rest.mu.Lock()

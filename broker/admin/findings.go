@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -55,16 +57,32 @@ func unresolved(err error) error {
 	return f
 }
 
-// CanStop implements adminv1.FindingServiceServer.
+// CanStop implements adminv1.FindingServiceServer. If the answer depends on records that are still on their way to a
+// replica, it waits for diagnose.CatchUpTime and looks whether they have arrived.
 func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
-	l, err := s.look(ctx, s.viewerOf(ctx), nil)
-	if err != nil {
-		return nil, err
+	var first *look
+	for {
+		l, err := s.look(ctx, s.viewerOf(ctx), nil)
+		if err != nil {
+			return nil, err
+		}
+		n := l.Node(r.Node)
+		if n == nil {
+			return nil, badField("node", "there is no node %d", r.Node)
+		}
+		v := l.CanStop(n, r.AllowFewReplicas)
+		final := first != nil || !v.OK
+		if first = cmp.Or(first, l); v.OK {
+			l.RequireCommitted(first.Snapshot)
+			v = l.CanStop(n, r.AllowFewReplicas)
+		}
+		if v.OK || final {
+			return &adminv1.CanStopResponse{Ok: v.OK, Lasting: v.Lasting, Findings: v.Findings.Proto()}, nil
+		}
+		select {
+		case <-time.After(diagnose.CatchUpTime):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 	}
-	n := l.Node(r.Node)
-	if n == nil {
-		return nil, badField("node", "there is no node %d", r.Node)
-	}
-	v := l.CanStop(n, r.AllowFewReplicas)
-	return &adminv1.CanStopResponse{Ok: v.OK, Lasting: v.Lasting, Findings: v.Findings.Proto()}, nil
 }

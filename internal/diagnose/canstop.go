@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -54,6 +55,25 @@ func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
 	}
 	v.Findings = v.Findings.sorted(n.About())
 	return v
+}
+
+// CatchUpTime is the lag that CanStop accepts of a replica. Publishers wait that long for it after the stop.
+const CatchUpTime = time.Second
+
+// RequireCommitted counts a replica as lagging unless it has all records that were committed in the snapshot of.
+func (s *Snapshot) RequireCommitted(of *Snapshot) {
+	high := make(map[uint64]uint64)
+	for _, st := range slices.Concat(of.Streams, of.Hidden) {
+		for _, g := range st.Groups {
+			high[g.ID] = g.High
+		}
+	}
+	for _, st := range slices.Concat(s.Streams, s.Hidden) {
+		for i := range st.Groups {
+			g := &st.Groups[i]
+			g.Earlier = max(g.Earlier, high[g.ID])
+		}
+	}
 }
 
 // needs reports whether stopping a node harms a group. A replica that cannot store records may go, so that an operator can mend its node,

@@ -127,6 +127,7 @@ type Group struct {
 	ID       uint64 // of the Raft group
 	Leader   uint64 // the node that says that it leads; 0: none
 	Replicas []Replica
+	High     uint64 // the high watermark
 	Earlier  uint64 // the high watermark of some seconds ago
 	Bytes    uint64 // size of its records, also of those in the object store
 

@@ -169,7 +169,7 @@ func (f *fetching) look(s *source, allowed bool) error {
 	if err := f.mayRead(p); err != nil {
 		return err
 	}
-	if s.next >= high && p.CutOff() {
+	if s.next >= high && p.Stale() {
 		return errCutOff
 	}
 	if s.next >= high || !allowed || f.reserved && (f.room <= 0 || f.records <= 0) && f.found {

@@ -6,7 +6,7 @@ import (
 
 // errCutOff is the answer to a client that would wait in vain at this node.
 var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-	Message: "this node gets nothing from a leader: ask another node; if all say so, check that a majority of the nodes runs"}
+	Message: "this node gets nothing from a leader, or gets it too late: ask another node; if all say so, check that a majority of the nodes runs"}
 
 // endWaits ends the conversations that wait for news which cannot reach this node.
 func (s *session) endWaits() {
@@ -30,8 +30,8 @@ func (s *session) endWaits() {
 	}
 }
 
-// waitsInVain reports whether the cursor has read all records of a replica that gets no new ones.
-func (c *cursor) waitsInVain() bool { return c.state == cursorWaiting && c.part.CutOff() }
+// waitsInVain reports whether the cursor has read all records of a replica that gets no new ones in time.
+func (c *cursor) waitsInVain() bool { return c.state == cursorWaiting && c.part.Stale() }
 
 // waitsInVain reports whether the subscription may miss records of a partition. It also does if it has nothing to read and may miss a new
 // stream.

@@ -155,9 +155,9 @@ func (f *fetch) ready(*cursor, int) bool {
 	return false
 }
 
-// caughtUp implements sink. It waits for records, or answers that there are none. A replica that is cut off cannot know that.
+// caughtUp implements sink. It waits for records, or answers that there are none. A replica that is stale cannot know that.
 func (f *fetch) caughtUp(c *cursor) bool {
-	if c.part.CutOff() {
+	if c.part.Stale() {
 		return f.failed(c, errCutOff, false)
 	}
 	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {

@@ -119,12 +119,12 @@ func (rs *Replicas) tellCutOff(is bool) {
 	rs.Hooks.OnCutOff(is)
 }
 
-// OutOfDate reports whether the node may have missed any change of the streams or their partitions, because it is cut off.
+// OutOfDate reports whether the node may have missed any change of the streams or their partitions, because it is cut off or behind.
 func (rs *Replicas) OutOfDate(streams []wire.StreamInfo) bool {
 	all := rs.Partitions.All()
 	for i := range streams {
 		for number := range streams[i].Partitions {
-			if p := all[Key{streams[i].ID, uint32(number)}]; p != nil && p.CutOff() {
+			if p := all[Key{streams[i].ID, uint32(number)}]; p != nil && p.Stale() {
 				return true
 			}
 		}

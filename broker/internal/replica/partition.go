@@ -32,6 +32,7 @@ type Partition struct {
 	Damage   Damage
 	Written  atomic.Int64 // bytes appended to the log since the partition was opened
 	Traffic  Traffic
+	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
 
 	Commits   Commits
 	Followers Followers

@@ -55,7 +55,7 @@ func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []Stat
 	all.SetLimit(confirmParallel)
 	for i, p := range parts {
 		all.Go(func() error {
-			confirmed := !confirm || p.Raft.Group().Confirm(ctx) == nil
+			confirmed := !confirm || !p.behind() && p.Raft.Group().Confirm(ctx) == nil
 			if !confirmed {
 				p.FollowDeletions(ctx) // the leader may be waiting to answer an erasure (AwaitFollowers)
 			}
@@ -81,6 +81,9 @@ const confirmParallel = 64
 
 // Confirm waits until replicas of this node have applied all that was acknowledged before the call.
 func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
+	if slices.ContainsFunc(parts, (*Partition).behind) {
+		return errBehind
+	}
 	ctx, cancel := context.WithTimeout(ctx, ConfirmTime)
 	defer cancel()
 	var all errgroup.Group

@@ -1,0 +1,87 @@
+package replica
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// A follower is behind if it lacks records that its leader had committed behindAfter ago. It then sends its readers to
+// other replicas, as one that is cut off does. The follower has to ask the leader: on a narrow link, the commit index
+// in an append is as old as the append.
+
+const (
+	behindAfter = ConfirmTime // a linearizable read would fail anyway
+	lagEvery    = 2 * time.Second
+	// readRecently is how long a follower measures its lag after its last reader.
+	readRecently = time.Minute
+)
+
+var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+	Message: "this replica is several seconds behind its leader: ask another node"}
+
+func (p *Partition) behind() bool { return p.High() < p.overdue.Load() && !p.Raft.IsLeader() }
+
+// Stale reports whether readers should not wait for records here, because the replica is cut off or behind.
+func (p *Partition) Stale() bool { return p.CutOff() || p.behind() }
+
+// WatchLag decides which followers are behind, until the node stops.
+func (rs *Replicas) WatchLag() {
+	var measuring sync.WaitGroup
+	defer measuring.Wait()
+	for range rs.Every(lagEvery) {
+		byLeader := make(map[raft.ServerID][]*Partition)
+		for _, p := range rs.Partitions.All() {
+			if !p.behind() && !p.Traffic.readWithin(readRecently) {
+				continue
+			}
+			if g := p.Raft.Group(); g.Leader() == "" || g.Leader() == rs.Self || g.FollowerRests() {
+				p.overdue.Store(0)
+			} else {
+				byLeader[g.Leader()] = append(byLeader[g.Leader()], p)
+			}
+		}
+		for leader, parts := range byLeader {
+			measuring.Go(func() { rs.measureLag(leader, parts) })
+		}
+	}
+}
+
+// measureLag asks a leader for its high watermarks, and makes them overdue after behindAfter.
+func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
+	ctx, cancel := context.WithTimeout(rs.Ctx, behindAfter)
+	defer cancel()
+	var request replicasRequest
+	for _, p := range parts {
+		request.Groups = append(request.Groups, p.Group)
+	}
+	var states []State
+	late := rs.peers.Ask(ctx, leader, peer.AskReplicas, request, &states) != nil && ctx.Err() != nil
+	high := make(map[uint64]uint64, len(states))
+	for _, s := range states {
+		high[s.Group] = s.High
+	}
+	if <-ctx.Done(); rs.Ctx.Err() != nil {
+		return
+	}
+	stranded := false
+	for _, p := range parts {
+		if late && p.Raft.Group().Leader() == leader { // records take at least as long as the answer
+			high[p.Group] = math.MaxUint64
+		}
+		p.overdue.Store(high[p.Group])
+		stranded = stranded || p.behind()
+	}
+	if stranded {
+		rs.Hooks.Listener.Stranded()
+	}
+}
+
+func (t *Traffic) readWithin(d time.Duration) bool {
+	return t.subscriptions.Load() > 0 || time.Since(time.Unix(0, t.lastRead.Load())) < d
+}
