@@ -18,6 +18,7 @@ import (
 
 // Replicas is what a node has of the streams.
 type Replicas struct {
+	Cluster    string
 	Node       uint64
 	Draining   bool
 	Nodes      []wire.NodeInfo // ordered by id
@@ -125,7 +126,7 @@ func (s *Service) nodesFor(ctx context.Context, r *Replicas) []wire.NodeInfo {
 
 // responseOf leaves out the streams that the caller may not see.
 func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*cluster.Stream) bool) *logv1.WatchNodeResponse {
-	out := &logv1.WatchNodeResponse{Node: l.Node, Draining: l.Draining}
+	out := &logv1.WatchNodeResponse{ClusterId: l.Cluster, Node: l.Node, Draining: l.Draining}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})
 	}

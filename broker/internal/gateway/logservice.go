@@ -37,7 +37,7 @@ func (l logNode) Replicas() logapi.Replicas {
 	gw := l.gateways
 	state := gw.Catalog.State()
 	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.CutOff(), State: state,
-		Nodes: gw.Nodes(base.Inside, state), External: gw.Nodes(base.Outside, state)}
+		Cluster: gw.Identity.ClusterHex, Nodes: gw.Nodes(base.Inside, state), External: gw.Nodes(base.Outside, state)}
 	for _, nodes := range [][]wire.NodeInfo{out.Nodes, out.External} {
 		slices.SortFunc(nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	}

@@ -12,8 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 // detour is the network of a client that reaches the nodes only by its routes. All other addresses are silent.
@@ -147,4 +152,57 @@ func TestRoutesThatMissTheLeader(t *testing.T) {
 	}
 	d.forward("sticky:1", leader)
 	d.use(c, 10*time.Second, "a")
+}
+
+// For this client, all advertised addresses lead to another cluster with the same streams.
+func TestRoutesToAnotherCluster(t *testing.T) {
+	d := newDetour(t)
+	w, streams := d.w, []string{"a", "b", "c"}
+	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Secret = "", "" }
+	other := w.addMachine()
+	other.start()
+	w.await("start", patience, other.started)
+	for _, m := range w.machines {
+		d.forward(m.address(), other)
+	}
+	there := d.connect(other.address())
+	for _, name := range streams {
+		must(there.CreateStream(w.ctx, client.StreamConfig{Name: name, Subjects: []string{name}}))
+	}
+	for _, addresses := range []string{allForwards, "round-robin:1", "random:1"} {
+		d.use(d.connect(addresses), time.Second, streams...)
+		conn := must(grpcbalance.NewClient("tidewire:///"+addresses, append(grpcOptions(d.host), grpc.WithContextDialer(d.dial))...))
+		for i := range 12 {
+			must(logv1.NewLogServiceClient(conn).Produce(w.ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: streams[i%3]}}))
+			time.Sleep(100 * time.Millisecond)
+		}
+		conn.Close()
+	}
+	for _, st := range must(there.Streams(w.ctx)) {
+		if st.Records() > 0 {
+			t.Errorf("stream %s of the other cluster has %d records", st.Name, st.Records())
+		}
+	}
+}
+
+// All nodes advertise the balancer, so the address in NOT_LEADER does not say which one leads.
+func TestRoutesWithOneAdvertisedAddress(t *testing.T) {
+	const balancer = "balancer:7430"
+	w, turn := newWorld(t), 0
+	w.configure = func(_ *machine, cfg *base.Config) { cfg.ExternalAdvertise = balancer }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a"})
+	d := &detour{w: w, host: w.newHost()}
+	c := must(client.Connect(w.ctx, balancer, client.WithDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		turn++
+		return d.host.DialContext(ctx, w.machines[turn%3].ip.String()+":7430")
+	})))
+	defer c.Close()
+	for range 3 {
+		d.use(c, time.Second, "a")
+		w.leader("a").stop()
+		d.use(c, 5*time.Second, "a")
+		w.heal()
+		time.Sleep(time.Minute) // the node takes its leadership back
+	}
 }

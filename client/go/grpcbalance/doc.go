@@ -12,7 +12,8 @@
 //	publish, err := service.ProduceStream(grpcbalance.For(ctx, "orders.new", nil))
 //	read, err := service.ConsumeStream(grpcbalance.For(ctx, "orders.>", nil))
 //
-// The choice only saves time. Any node takes any call, and forwards what is for another one.
+// The choice only saves time. Any node takes any call, and forwards what is for another one. So forwarded ports
+// or one load balancer work too. The package ignores an advertised address at which another cluster answers.
 //
 // Produce survives the loss of a node. NewClient gives each message an id, unless it has one, and repeats calls that may succeed later until the
 // context ends. The cluster stores a message with the same id once. Consume and GetValue are repeated if their node is cut off from the

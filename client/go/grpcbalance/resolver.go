@@ -62,20 +62,22 @@ type discovery struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu      sync.Mutex          // guards the fields below, and those of watched
-	watched map[string]*watched // by address
+	mu      sync.Mutex               // guards the fields below, and those of watched
+	watched map[string]*watched      // by address
+	home    *logv1.WatchNodeResponse // the last message of any node of the cluster
 }
 
 // watched is an address at which a node may be.
 type watched struct {
 	cancel context.CancelFunc
+	seed   bool
 	said   *logv1.WatchNodeResponse // nil: no node answers there
 	err    error                    // why
 }
 
 func (r *discovery) watchLocked(address string) {
 	ctx, cancel := context.WithCancel(r.ctx)
-	w := &watched{cancel: cancel}
+	w := &watched{cancel: cancel, seed: slices.Contains(r.seeds, address)}
 	r.watched[address] = w
 	r.running.Go(func() { r.watch(ctx, address, w) })
 }
@@ -125,9 +127,13 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 	if r.ctx.Err() != nil {
 		return
 	}
+	if said != nil && !w.seed && !sameCluster(r.home, said) {
+		said, err = nil, errOtherCluster
+	}
 	changed := said != nil || w.said != nil
 	w.said, w.err = said, err
 	if said != nil {
+		r.home = said
 		r.followNodesLocked(said.Nodes)
 	}
 	t := r.topologyLocked()
@@ -147,6 +153,20 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 		}
 		_ = r.cc.UpdateState(state) // an error asks for another attempt, and the next change is one
 	}
+}
+
+var errOtherCluster = errors.New("grpcbalance: a node of another cluster answers at an advertised address")
+
+// sameCluster reports whether two nodes belong to one cluster. An older build does not name its cluster. Then the two
+// must agree on a node other than the one that sent said.
+func sameCluster(home, said *logv1.WatchNodeResponse) bool {
+	if home.ClusterId != "" && said.ClusterId != "" {
+		return home.ClusterId == said.ClusterId
+	}
+	return slices.ContainsFunc(said.Nodes, func(n *logv1.Node) bool {
+		return (n.Id != said.Node || len(home.Nodes) == 1) &&
+			slices.ContainsFunc(home.Nodes, func(h *logv1.Node) bool { return h.Id == n.Id && h.Address == n.Address })
+	})
 }
 
 // followNodesLocked watches the nodes of the cluster, and the seeds.

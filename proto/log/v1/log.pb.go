@@ -1562,7 +1562,9 @@ type WatchNodeResponse struct {
 	// All nodes of the cluster.
 	Nodes []*Node `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The streams that the caller may see.
-	Streams       []*StreamPlace `protobuf:"bytes,4,rep,name=streams,proto3" json:"streams,omitempty"`
+	Streams []*StreamPlace `protobuf:"bytes,4,rep,name=streams,proto3" json:"streams,omitempty"`
+	// Id of the cluster. Older builds leave it empty.
+	ClusterId     string `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1623,6 +1625,13 @@ func (x *WatchNodeResponse) GetStreams() []*StreamPlace {
 		return x.Streams
 	}
 	return nil
+}
+
+func (x *WatchNodeResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
 }
 
 // Node is a node of the cluster.
@@ -2493,12 +2502,14 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\"\x12\n" +
-	"\x10WatchNodeRequest\"\xa8\x01\n" +
+	"\x10WatchNodeRequest\"\xc7\x01\n" +
 	"\x11WatchNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1a\n" +
 	"\bdraining\x18\x02 \x01(\bR\bdraining\x12+\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x15.tidewire.log.v1.NodeR\x05nodes\x126\n" +
-	"\astreams\x18\x04 \x03(\v2\x1c.tidewire.log.v1.StreamPlaceR\astreams\"0\n" +
+	"\astreams\x18\x04 \x03(\v2\x1c.tidewire.log.v1.StreamPlaceR\astreams\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\"0\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xa3\x01\n" +
