@@ -251,6 +251,11 @@ func readEnv(environ []string) (values map[string]value, problems, ignored Probl
 		if others.MatchString(name) || service.MatchString(name) {
 			continue
 		}
+		if name == "TIDEWIRE_ZONE" {
+			say := "it is for client commands, and the node ignores it: its own zone is TIDEWIRE_NODE_ZONE"
+			ignored = append(ignored, &Problem{ID: idUnknown, Where: name, What: say, Warning: true})
+			continue
+		}
 		if len(name) > maxKey {
 			name = name[:maxKey]
 		}

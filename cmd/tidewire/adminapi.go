@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -33,7 +34,7 @@ func (cn *connection) admin(ctx context.Context, what string, f func(context.Con
 // adminCall makes one request to the admin API, at the next address if one cannot be asked; so it must be safe to repeat.
 // It connects as other verbs do first: what is wrong with a connection is then said in the same words. id is of an error that tells none.
 func (cn *connection) adminCall(ctx context.Context, id explain.ID, what string, f func(context.Context, *grpc.ClientConn) error) error {
-	cl, err := cn.connect(ctx)
+	cl, err := cn.newClient(ctx)
 	if err == nil {
 		_ = cl.Close()
 	} else if !errors.Is(err, errAdminPort) {
@@ -104,6 +105,24 @@ func (cn *connection) askAdminAt(ctx context.Context, addresses []string, f func
 		}
 	}
 	return cn.askFirst(ctx, addresses, f)
+}
+
+// answering returns the addresses at which a node of this cluster answers soon. From here, an address that a node
+// advertises may lead nowhere, or to another cluster.
+func (cn *connection) answering(ctx context.Context, advertised []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, cn.timeout/5)
+	defer cancel()
+	found := make([]string, len(advertised))
+	var asked sync.WaitGroup
+	for i, address := range advertised {
+		asked.Go(func() {
+			if cn.askAdminAt(ctx, []string{address}, cn.sameCluster) == nil {
+				found[i] = address
+			}
+		})
+	}
+	asked.Wait()
+	return slices.DeleteFunc(found, func(address string) bool { return address == "" })
 }
 
 // ifServing returns a request that makes f, unless the node says that it stops or is cut off from the others. Such a node knows less.

@@ -81,7 +81,7 @@ admin, the backup also has the access rules, the quotas and the revocations.`,
 			})
 		},
 	}
-	cn = a.connection(c)
+	cn = a.readingConnection(c)
 	c.Flags().StringSliceVar(&f.streams, "stream", nil, "back up only the stream with this `NAME`; may be repeated")
 	c.Flags().BoolVar(&f.full, "full", false, "read all records again, and use none of earlier backups")
 	c.Flags().IntVar(&f.keep, "keep", 0, "afterwards keep only the newest `N` backups; default: all")
@@ -289,6 +289,9 @@ func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv
 			return nil, client.ErrUnknownStream
 		case leaderless >= 0:
 			err = fmt.Errorf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, leaderless)
+			if why := cl.Unreachable(); why != nil {
+				err = why
+			}
 		case err != nil:
 		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)

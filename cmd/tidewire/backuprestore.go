@@ -262,10 +262,11 @@ type restoreTarget struct {
 	client  *client.Client
 	resumed map[string]bool // the streams that an interrupted command has created; free sets it
 
-	mu        sync.Mutex
-	addresses []string // of the admin API
-	conn      *grpc.ClientConn
-	at        int // in addresses, that of conn
+	mu         sync.Mutex
+	addresses  []string // of the admin API
+	advertised []string // by the nodes; after a failure, those that answer join addresses
+	conn       *grpc.ClientConn
+	at         int // in addresses, that of conn
 }
 
 // free returns an error if a stream is in the way. A stream that is being restored is not.
@@ -507,12 +508,16 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 		_ = t.cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do
 			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
 			for _, n := range got.GetCluster().GetNodes() {
-				t.addresses = union(t.addresses, addressesOf(n))
+				t.advertised = union(t.advertised, addressesOf(n))
 			}
 			return err
 		})
 	}
 	if t.conn == nil {
+		if t.at > 0 && t.at%len(t.addresses) == 0 { // each address has failed
+			t.at = len(t.addresses)
+			t.addresses = union(t.addresses, t.cn.answering(ctx, t.advertised))
+		}
 		t.conn, err = t.cn.proof.dialAdmin(t.addresses[t.at%len(t.addresses)], copyOptions(max(t.cn.timeout, restoreTimeout))...)
 	}
 	return t.conn, err

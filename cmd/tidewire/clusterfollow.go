@@ -44,7 +44,8 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 	var bar *progress
 	defer func() { bar.stop() }()
 	var at advance
-	addresses := hostPorts(cn.address())
+	addresses := cn.candidates()
+	var advertised []string
 	for answered := time.Now(); ; {
 		now, moves, err := cn.look(ctx, addresses, f.moves)
 		switch {
@@ -52,7 +53,7 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 		case err == nil:
 			answered = time.Now()
 			for _, n := range now.Nodes {
-				addresses = union(addresses, addressesOf(n))
+				advertised = union(advertised, addressesOf(n))
 			}
 			left := toWorkJSON(moves.Left)
 			if f.done(now, &left) {
@@ -65,6 +66,7 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 		case time.Since(answered) > followPatience:
 			return nil, &problem.Error{ID: explain.NodeRequest, What: "the progress cannot be shown", Err: err, Todo: f.goesOn()}
 		default:
+			addresses = union(addresses, cn.answering(ctx, advertised))
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
 		}
 		select {

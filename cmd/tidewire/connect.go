@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -36,6 +37,7 @@ type connection struct {
 	context   string
 	certs     string
 	tokenFile string
+	zone      *pflag.Flag // --zone; nil if the command reads no records
 	flag      *pflag.Flag // --server
 	timeout   time.Duration
 
@@ -46,6 +48,8 @@ type connection struct {
 	cluster  string // id of the one that connect found; before, empty
 	answered string // address of the node that connect found; before, empty
 	reminded bool   // remind has spoken
+
+	latest atomic.Pointer[client.Client] // what connect has returned last
 }
 
 func (a *app) connection(c *cobra.Command) *connection {
@@ -224,7 +228,20 @@ func (cn *connection) checkFlags() error {
 
 // connect finds the node, and says on stderr what becomes of the connection afterwards.
 func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*client.Client, error) {
+	c, err := cn.newClient(ctx, opts...)
+	if err == nil {
+		cn.latest.Store(c)
+	}
+	return c, err
+}
+
+// newClient is connect for a client that only tests the connection.
+func (cn *connection) newClient(ctx context.Context, opts ...client.Option) (*client.Client, error) {
 	if err := cn.checkFlags(); err != nil {
+		return nil, err
+	}
+	zone, err := cn.readZone()
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
@@ -241,6 +258,7 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 	lost := time.Time{}
 	opts = append([]client.Option{
 		client.WithName("tidewire"),
+		client.WithZone(zone),
 		client.WithDialTimeout(cn.timeout),
 		client.WithStateFunc(func(s client.State, err error) {
 			switch s {
@@ -401,6 +419,9 @@ func (cn *connection) blamed(err error) error {
 		return err
 	}
 	why := cn.trouble()
+	if c := cn.latest.Load(); why == nil && c != nil {
+		why = c.Unreachable()
+	}
 	if why == nil {
 		why = cn.slowed()
 	}

@@ -45,6 +45,9 @@ these gives:
 A directory ./certs counts only if one of them names it. A context keeps the paths, not the
 certificates and not the token.
 
+A command that reads records prefers the replicas in your zone. It takes the first of --zone,
+TIDEWIRE_ZONE and the zone of the context in use. Without one, it reads from any follower.
+
 The contexts are in contexts.json in XDG_CONFIG_HOME/tidewire (~/.config/tidewire).
 
 tidewire context lists the contexts, tidewire context NAME selects one, and tidewire
@@ -109,6 +112,7 @@ func contextFlags(c *cobra.Command, e *contextEntry) {
 	c.Flags().StringVar(&e.Server, "server", "", "`ADDRESS` of a node, or several separated by commas")
 	c.Flags().StringVar(&e.Certs, "certs", "", "`DIR` with your certificates; the context keeps the path, not the files")
 	c.Flags().StringVar(&e.TokenFile, "token-file", "", "`FILE` with your token; the context keeps the path, not the token")
+	c.Flags().StringVar(&e.Zone, "zone", "", "`NAME` of your zone, to read from a replica there")
 	c.Flags().StringVar(&e.Description, "description", "", "what the context is for")
 	c.Flags().BoolVar(&e.Protected, "protected", false, "ask for the stream's name before removing data")
 }
@@ -333,6 +337,9 @@ func (a *app) contextShowCommand() *cobra.Command {
 				if e.TokenFile != "" {
 					rows = append(rows, []string{"token in", e.TokenFile})
 				}
+				if e.Zone != "" {
+					rows = append(rows, []string{"zone", e.Zone})
+				}
 				rows = append(rows, []string{"protected", yesNo(e.Protected)})
 				if e.Protected {
 					rows = append(rows, []string{"cluster", prose.OrDash(e.Cluster)})
@@ -484,7 +491,7 @@ func (a *app) editContext(c *cobra.Command, name string, with *contextEntry) err
 	after := *before
 	name = before.Name
 	f := c.Flags()
-	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "description", "protected"}, f.Changed)
+	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "zone", "description", "protected"}, f.Changed)
 	switch {
 	case byFlags:
 		if err := with.absolute(); err != nil {
@@ -556,6 +563,9 @@ func (e *contextEntry) merge(given func(string) bool, with *contextEntry) {
 	}
 	if given("token-file") {
 		e.TokenFile = with.TokenFile
+	}
+	if given("zone") {
+		e.Zone = with.Zone
 	}
 	if given("description") {
 		e.Description = with.Description

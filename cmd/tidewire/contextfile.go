@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -32,6 +33,7 @@ type contextEntry struct {
 	Description string `json:"description,omitempty" doc:"what the context is for"`
 	Certs       string `json:"certs,omitempty" doc:"directory with the certificates that commands use for this context"`
 	TokenFile   string `json:"token_file,omitempty" doc:"file with the token that commands use for this context"`
+	Zone        string `json:"zone,omitempty" doc:"the zone from whose replicas commands read"`
 	Protected   bool   `json:"protected,omitempty" doc:"commands ask for the stream's name before they remove data"`
 	Cluster     string `json:"cluster,omitempty" doc:"id of the cluster that a protected context protects at all its addresses"`
 }
@@ -141,7 +143,7 @@ func (e *contextEntry) check() error {
 	if !contextName.MatchString(e.Name) {
 		return fmt.Errorf("%q can name no context: allowed are 1 to 64 of A-Z a-z 0-9 _ . -, the first no dot or dash", e.Name)
 	}
-	if err := checkServers(e.Server); err != nil {
+	if err := errors.Join(checkServers(e.Server), cluster.ValidZone(e.Zone)); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)
 	}
 	for _, path := range []string{e.Certs, e.TokenFile} {

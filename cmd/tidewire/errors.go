@@ -87,6 +87,9 @@ func reason(err error) string {
 			return reason(e.Err)
 		}
 	}
+	if errors.Is(err, client.ErrUnreachable) {
+		return strings.Replace(err.Error(), context.DeadlineExceeded.Error(), "no answer in time", 1)
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "no answer in time"
 	}
@@ -131,6 +134,7 @@ func causeID(err error) (explain.ID, bool) {
 		{errWantsTLS, explain.TLSOnPlain},
 		{errNoTLS, explain.NoTLS},
 		{client.ErrUntrusted, explain.Untrusted},
+		{client.ErrUnreachable, explain.NoRouteToLeader},
 		{errSlowed, explain.QuotaRate},
 		{errNoAck, explain.NoAck},
 		{bench.ErrNoAnswer, explain.NoAck},

@@ -297,7 +297,7 @@ func (a *app) kvLsCommand() *cobra.Command {
 			})
 		},
 	}
-	cn = a.connection(c)
+	cn = a.readingConnection(c)
 	cn.completeStreams(c)
 	v = a.view(c, []keyJSON{})
 	return c
@@ -387,7 +387,7 @@ print only these.`,
 			return nil
 		},
 	}
-	cn = a.connection(c)
+	cn = a.readingConnection(c)
 	cn.completeStreams(c)
 	c.Flags().Uint64Var(&changes, "count", 0, "end after `N` lines")
 	v = a.view(c, kvJSON{}, formatText, formatWide, formatJSON)

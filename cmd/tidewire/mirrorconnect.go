@@ -40,7 +40,7 @@ type mirrorSides struct {
 }
 
 func (a *app) mirrorSides(c *cobra.Command) *mirrorSides {
-	s := &mirrorSides{target: a.connection(c)}
+	s := &mirrorSides{target: a.readingConnection(c)}
 	f := c.Flags()
 	f.StringVar(&s.from, "from", "", "the `SOURCE`: a kafka://, nats:// or tls:// URL, a context, or the address of a node")
 	f.StringVar(&s.to, "to", "", "the `TARGET`: a context, or the address of a node; default: as for other commands")
@@ -127,7 +127,8 @@ func (s *mirrorSides) cluster(ctx context.Context, cn *connection) (mirror.Clust
 func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where string, err error) {
 	a := s.target.app
 	if !strings.Contains(s.from, "://") {
-		cn := &connection{app: a, certs: s.fromCerts, tokenFile: s.fromTokenFile, flag: new(pflag.Flag), timeout: s.target.timeout}
+		cn := &connection{app: a, certs: s.fromCerts, tokenFile: s.fromTokenFile, flag: new(pflag.Flag), timeout: s.target.timeout,
+			zone: s.target.zone}
 		if err := cn.point(s.from); err != nil {
 			return "", err
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ func (cn *connection) served(ctx context.Context, cl *client.Client, filter stri
 		st := &streams[i]
 		for j := range st.Partitions {
 			if p := &st.Partitions[j]; p.Leader == 0 {
-				return nil, cn.whyNotServed(context.WithoutCancel(ctx), st, p)
+				return nil, cn.whyNotServed(context.WithoutCancel(ctx), cl, st, p)
 			}
 		}
 	}
@@ -55,7 +56,7 @@ func (cn *connection) served(ctx context.Context, cl *client.Client, filter stri
 }
 
 // whyNotServed is errNotServed with the nodes that are down, if the admin API tells them.
-func (cn *connection) whyNotServed(ctx context.Context, st *client.Stream, p *client.Partition) error {
+func (cn *connection) whyNotServed(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition) error {
 	var down []string
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
@@ -71,7 +72,7 @@ func (cn *connection) whyNotServed(ctx context.Context, st *client.Stream, p *cl
 	})
 	switch len(down) {
 	case 0:
-		return errNotServed(st, p)
+		return cmp.Or(cl.Unreachable(), errNotServed(st, p))
 	case 1:
 		return fmt.Errorf("stream %s, partition %d has no leader, because node %s is down: start it", st.Name, p.Number, down[0])
 	}

@@ -93,7 +93,7 @@ func (a *app) subCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
 	}
-	v.connection = a.connection(c)
+	v.connection = a.readingConnection(c)
 	f := c.Flags()
 	f.StringVar(&v.from, "from", "first", "`WHERE` to begin: first, last, next, an offset, a time or how long ago")
 	f.Uint64Var(&v.last, "last", 0, "begin with the last `N` records that match")
@@ -160,6 +160,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	}
 	defer cl.Close()
 	if v.as != "" || v.queue != "" {
+		defer v.watchLeaders(cl)()
 		return v.readShared(ctx, cl, filter, start, write)
 	}
 	if v.noFollow || v.last > 0 {

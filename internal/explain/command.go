@@ -64,6 +64,7 @@ const (
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
 	ClientRequest    ID = 6095
+	NoRouteToLeader  ID = 6096
 )
 
 var commandEntries = []Entry{
@@ -262,4 +263,7 @@ var commandEntries = []Entry{
 	{ClientRequest, "request about clients failed",
 		"The node did not carry out a request of `tidewire client`, for the reason that the message gives.",
 		"Correct that and try again."},
+	{NoRouteToLeader, "leader out of reach",
+		"A node answers, but the leader of a partition does not: neither at the address that it advertises, nor through those of --server.",
+		"`tidewire cluster status` shows whether the node runs. A load balancer must spread connections over all nodes, without affinity."},
 }

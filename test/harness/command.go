@@ -69,3 +69,13 @@ func Python(t testing.TB, example, stdin string, args ...string) string {
 	}
 	return Command{Args: append([]string{"python3", filepath.Join("docs/examples/python", example)}, args...), Stdin: stdin}.Run(t)
 }
+
+// Fail returns the standard error of a command that must fail.
+func (c Command) Fail(t testing.TB) string {
+	t.Helper()
+	out, said, err := c.try(t)
+	if err == nil {
+		t.Fatalf("%s has succeeded:\n%s%s", strings.Join(c.Args, " "), said, out)
+	}
+	return said
+}
