@@ -335,7 +335,7 @@ func (cn *conn) keepAlive() {
 	tick := max(min(idle/3, answerTimeout/3), time.Millisecond)
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	var seen uint64
+	var seen, reported uint64
 	urgent := false // at the last tick, the node owed an answer or served readers
 	for silent, unasked := time.Duration(0), time.Duration(0); ; {
 		select {
@@ -366,6 +366,11 @@ func (cn *conn) keepAlive() {
 		} else if silent += tick; silent > limit {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
+		}
+		if seen-reported >= progressBytes && cn.welcome.Features&wire.FeatureLinks != 0 { // behind a proxy, the node cannot see that
+			reported = seen
+			cn.out.add(wire.Ping{Data: seen}.AppendTo(nil, wire.OpPong, 0))
+			cn.out.writeSoon()
 		}
 		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
 			unasked = 0

@@ -32,6 +32,7 @@
 //
 // There is nothing to tune. If nothing is in flight, the client sends a batch at once. Otherwise it collects records until
 // the next answer comes, so batches grow with the load. If the answer takes long, it sends a large batch earlier.
+// If the network is what records wait for, it keeps several small batches in flight, so an ack takes about one round trip.
 //
 // # Reading
 //

@@ -55,7 +55,7 @@ const (
 	// FeatureSkipped adds the number of skipped offsets of each partition to TOPOLOGY, in version 2 of its body.
 	// It needs FeatureReplicas.
 	FeatureSkipped Features = 32768
-	// FeatureLinks is for long and narrow links. It adds DISTANCE, and PONGs that say that the client's bytes arrive.
+	// FeatureLinks is for long and narrow links. It adds DISTANCE, and PONGs by which each side says that bytes arrive.
 	FeatureLinks Features = 65536
 	// FeatureZones adds the zone of each node to TOPOLOGY, in version 3 of its body. It needs FeatureSkipped.
 	FeatureZones Features = 131072

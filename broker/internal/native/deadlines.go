@@ -32,6 +32,7 @@ type progress struct {
 	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
 	kernelAsked time.Time // when vanished last asked the kernel
 
+	reported      int64     // of written, the bytes that the client says it has received
 	writtenBefore int64     // written at the time of unanswered
 	unanswered    time.Time // when the first bytes arrived after the last write
 }

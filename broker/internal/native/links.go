@@ -21,3 +21,17 @@ func (s *session) reassure() {
 		s.out = wire.Ping{}.AppendTo(s.output(), wire.OpPong, 0)
 	}
 }
+
+// pong serves a PONG, in which a client says how many bytes it has received. A proxy before a narrow link takes a large
+// piece and then nothing for minutes, so the socket does not show that the client reads.
+func (s *session) pong(f wire.Frame) error {
+	var received wire.Ping
+	if err := received.Decode(f.Body); err != nil || !s.knowsLinks() {
+		return err
+	}
+	p := &s.progress
+	if n := int64(min(received.Data, uint64(p.written))); n-p.reported >= leastTaken {
+		p.reported, p.takenAt = n, time.Time{}
+	}
+	return nil
+}

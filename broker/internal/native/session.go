@@ -310,7 +310,7 @@ func (s *session) frame(f wire.Frame) error {
 		s.tellRates(false)
 		return nil
 	case wire.OpPong:
-		return new(wire.Ping).Decode(f.Body)
+		return s.pong(f)
 	case wire.OpClose, wire.OpUnsub:
 		return s.endConversation(f)
 	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume:

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/rand"
@@ -81,6 +82,26 @@ func TestNarrowClientLinkWithTLS(t *testing.T) {
 		w.net.SetRoute(m.ip, w.clients[1].IP, narrowClientLink)
 	}
 	w.crossesWith(c)
+}
+
+// bufferedConn is a proxy that fills a large buffer, and passes it on at 4 KiB/s.
+type bufferedConn struct {
+	net.Conn
+	buffer *bufio.Reader
+}
+
+func (c bufferedConn) Read(b []byte) (int, error) {
+	time.Sleep(time.Second / 4)
+	return c.buffer.Read(b[:min(len(b), 1<<10)])
+}
+
+func TestNarrowClientLinkBehindAProxy(t *testing.T) {
+	w := newSpreadCluster(t, 1, shortLink, shortLink)
+	h := w.newHost()
+	w.crossesWith(must(client.Connect(w.ctx, w.machines[0].address(), client.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		c, err := h.DialContext(ctx, address)
+		return bufferedConn{c, bufio.NewReaderSize(c, 256<<10)}, err
+	}))))
 }
 
 // Promise 17 also holds within a large frame.
