@@ -110,6 +110,9 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	} else {
 		cn.reader.got = got
 	}
+	if peer, ok := nc.(interface{ OnArrival(func()) }); ok { // the TLS connection on which a node forwards
+		peer.OnArrival(func() { got(1) })
+	}
 	return cn, nil
 }
 

@@ -518,7 +518,8 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 			t.at = len(t.addresses)
 			t.addresses = union(t.addresses, t.cn.answering(ctx, t.advertised))
 		}
-		t.conn, err = t.cn.proof.dialAdmin(t.addresses[t.at%len(t.addresses)], copyOptions(max(t.cn.timeout, restoreTimeout))...)
+		address := t.addresses[t.at%len(t.addresses)]
+		t.conn, err = t.cn.proof.dialAdmin(address, copyOptions(address, max(t.cn.timeout, restoreTimeout))...)
 	}
 	return t.conn, err
 }

@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"net"
+	"net/http"
+	"net/url"
 	"time"
 
 	"google.golang.org/grpc"
@@ -11,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/localname"
 )
 
 const (
@@ -24,7 +28,7 @@ const (
 //
 // On a narrow link, a large request takes minutes. So it has no deadline that the node knows of: the node then limits
 // the time after the request has arrived, and the keepalive finds a silent node.
-func copyOptions(timeout time.Duration) []grpc.DialOption {
+func copyOptions(address string, timeout time.Duration) []grpc.DialOption {
 	limit := func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 		call, cancel := copyContext(ctx, proto.Size(request.(proto.Message)), timeout)
 		defer cancel()
@@ -37,8 +41,23 @@ func copyOptions(timeout time.Duration) []grpc.DialOption {
 		}
 		return status.Error(codes.Unavailable, "the connection was closed, because another call had failed")
 	}
-	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(limit),
+	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(limit),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 15 * time.Second})}
+	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: address}})
+	if proxy == nil && err == nil || localname.Is(address) { // only the dialer of gRPC can use HTTPS_PROXY
+		options = append(options, grpc.WithContextDialer(dialHidden))
+	}
+	return options
+}
+
+// dialHidden hides the socket from gRPC, whose keepalive would set TCP_USER_TIMEOUT. That ends a connection to a tunnel
+// that takes nothing while it passes its buffer on.
+func dialHidden(ctx context.Context, address string) (net.Conn, error) {
+	c, err := localname.Dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return struct{ net.Conn }{c}, nil
 }
 
 func copyContext(ctx context.Context, bytes int, timeout time.Duration) (context.Context, context.CancelFunc) {

@@ -35,3 +35,15 @@ func (s *session) pong(f wire.Frame) error {
 	}
 	return nil
 }
+
+// tellDistance sends DISTANCE if the value has changed by more than a quarter.
+func (p *producer) tellDistance() {
+	s := p.session
+	if !s.knowsLinks() {
+		return
+	}
+	if now := p.Distance(); (now - p.distance).Abs() > p.distance/4 {
+		p.distance = now
+		s.out = wire.Distance{Microseconds: uint32(now.Microseconds())}.AppendTo(s.output(), p.corr)
+	}
+}

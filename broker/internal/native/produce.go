@@ -2,6 +2,7 @@ package native
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
@@ -22,6 +23,8 @@ type producer struct {
 	overrun bool // a batch had no room to wait for the rate of a quota
 	ack     wire.Ack
 	gather  bool // ack holds a range that is not written yet
+
+	distance time.Duration // in the last DISTANCE
 }
 
 // publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
@@ -95,6 +98,7 @@ func (p *producer) acked(pub *publication) {
 func (p *producer) flushAck() {
 	if p.gather {
 		p.gather = false
+		p.tellDistance()
 		p.session.out = p.ack.AppendTo(p.session.output(), p.corr)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -94,6 +96,69 @@ func TestDistantClientGetsAcksInOneRoundTrip(t *testing.T) {
 	w.acksWithin("gRPC", 1.15, 1.5, 1, func() publisher { return w.grpcPublisher("a") })
 }
 
+func TestDistantReplicasAckInOneRoundTrip(t *testing.T) {
+	w := newSpreadCluster(t, 3, longLink, shortLink)
+	w.acksWithin("Go", 1.15, 1.5, 1, w.nativePublisher)
+	w.acksWithin("Go", 1.15, 1.5, 32, w.nativePublisher)
+	w.acksWithin("gRPC", 1.15, 1.5, 1, func() publisher { return w.grpcPublisher("a") })
+	w.acksWithin("Kafka", 1.5, 2.3, 1, func() publisher { // a Kafka client has at most five requests in flight
+		c := w.connectKafka(kgo.ProducerLinger(longTrip / 5))
+		return func(ctx context.Context, _ string) (uint64, error) {
+			return 0, c.ProduceSync(ctx, &kgo.Record{Topic: "a"}).FirstErr()
+		}
+	})
+	c := w.connect()
+	must(c.CreateStream(w.ctx, client.StreamConfig{Name: "kv", KeepLatest: 1}))
+	w.acksWithin("KV put", 1.15, 1.5, 1, func() publisher {
+		kv := c.KV("kv")
+		return func(ctx context.Context, key string) (uint64, error) { return kv.Put(ctx, key, []byte("x")) }
+	})
+}
+
+func TestDistantFollowerAcksInTwoRoundTrips(t *testing.T) {
+	w := newSpreadCluster(t, 3, longLink, shortLink)
+	follower := w.machines[w.leader("a").id%3]
+	for _, clients := range []int{1, 32} {
+		w.acksWithin("NATS", 2.2, 2.3, clients, func() publisher {
+			// A PING waits for the publishes before it, so this client pings only as often as nats.go does by default.
+			nc := must(nats.Connect(follower.ip.String()+natsPort, nats.SetCustomDialer(natsDialer{w.newHost()}), nats.SkipHostLookup()))
+			js := must(nc.JetStream())
+			return func(_ context.Context, id string) (uint64, error) {
+				return 0, errorOf(js.Publish("a", nil, nats.MsgId(id)))
+			}
+		})
+	}
+	w.acksWithin("HTTP", 2.2, 2.3, 1, func() publisher { return w.httpPublisher("a", follower) })
+	w.acksWithin("gRPC", 2.2, 2.3, 1, func() publisher {
+		service := w.logServiceAt(follower)
+		return func(ctx context.Context, _ string) (uint64, error) {
+			return 0, errorOf(service.Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "a"}}))
+		}
+	})
+}
+
+// A worker does not wait until its acks are replicated.
+func TestDistantReplicasDoNotSlowAQueue(t *testing.T) {
+	w := newSpreadCluster(t, 3, longLink, shortLink)
+	c, left := w.connect(), 5000
+	for range left {
+		w.ok(c.PublishAsync(w.ctx, client.Message{Subject: "a"}, nil), "publish")
+	}
+	w.ok(c.Flush(w.ctx), "flush")
+	queue := must(c.Queue(w.ctx, "q", "a", client.FromFirst()))
+	began := time.Now()
+	for job, err := range queue.All(w.ctx) {
+		w.ok(err, "job")
+		job.Ack()
+		if left--; left == 0 {
+			break
+		}
+	}
+	if took := time.Since(began); took > 3*longTrip {
+		t.Errorf("the jobs took %v", took)
+	}
+}
+
 // A bulk transfer has 128 MiB. Windows grow during the first half, and the second half is measured.
 const bulkRecords, bulkBytes = 4096, 32 << 10
 
@@ -168,6 +233,16 @@ func TestDistantClientFillsTheLink(t *testing.T) {
 func TestDistantGRPCStreamFillsTheLink(t *testing.T) {
 	w := newSpreadCluster(t, 1, shortLink, longLink)
 	w.streamBulk(w.logServiceAt(w.machines[0]))
+}
+
+func TestDistantReplicasFillTheLink(t *testing.T) {
+	w := newSpreadCluster(t, 3, longLink, shortLink)
+	w.publishBulk(w.connect())
+}
+
+func TestDistantNodeForwardsGRPCStreams(t *testing.T) {
+	w := newSpreadCluster(t, 4, longLink, shortLink)
+	w.streamBulk(w.logServiceAt(w.machines[3])) // it has no replica
 }
 
 // If the disk is what records wait for, they share batches.

@@ -16,12 +16,15 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -63,21 +66,48 @@ func (w *world) crossesWith(c *client.Client) {
 	})
 }
 
+func (w *world) crossesWithGRPC(conn *grpc.ClientConn) {
+	service := logv1.NewLogServiceClient(conn)
+	w.crosses("produce", func(ctx context.Context) error {
+		return errorOf(service.Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "a", Value: largeValue()}}))
+	})
+	w.crosses("consume", func(ctx context.Context) error {
+		return errorOf(service.Consume(ctx, &logv1.ConsumeRequest{Stream: "a"}))
+	})
+}
+
 func TestNarrowClientLink(t *testing.T) {
 	w := newSpreadCluster(t, 3, shortLink, narrowClientLink)
 	w.crossesWith(w.connect())
 }
 
-// A TLS record takes four seconds, which is longer than a node may be silent.
-func TestNarrowClientLinkWithTLS(t *testing.T) {
+// newTLSCluster returns a cluster with the stream a on its first three nodes, a client, and that client's certificates.
+func newTLSCluster(t *testing.T, nodes int) (*world, *client.Client, string) {
 	w, authority := newWorld(t), must(ca.Init(t.TempDir()))
 	w.configure = func(m *machine, c *base.Config) {
 		c.Certs, c.Secret = t.TempDir(), ""
 		w.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "certificate")
 	}
-	w.boot(3)
+	w.boot(nodes)
 	c := w.connect(client.WithCertificates(authority.Dir()))
 	must(c.CreateStream(w.ctx, client.StreamConfig{Name: "a"}))
+	return w, c, authority.Dir()
+}
+
+func TestNarrowForwardingWithTLS(t *testing.T) {
+	w, _, certs := newTLSCluster(t, 4)
+	far, shared := w.machines[3], narrowClientLink
+	shared.BytesPerSecond += 2500 // for heartbeats and gossip
+	for _, m := range w.machines[:3] {
+		w.net.SetRoute(m.ip, far.ip, shared)
+	}
+	secure := credentials.NewTLS(must(creds.Open(certs, creds.Client)).ClientConfig(far.ip.String(), "h2"))
+	w.crossesWithGRPC(must(grpc.NewClient("passthrough:///"+far.address(), append(grpcOptions(w.newHost()), grpc.WithTransportCredentials(secure))...)))
+}
+
+// A TLS record takes four seconds, which is longer than a node may be silent.
+func TestNarrowClientLinkWithTLS(t *testing.T) {
+	w, c, _ := newTLSCluster(t, 3)
 	for _, m := range w.machines {
 		w.net.SetRoute(m.ip, w.clients[1].IP, narrowClientLink)
 	}
@@ -123,13 +153,7 @@ func TestNarrowClientLinkWithOtherProtocols(t *testing.T) {
 		t.Run(name, func(t *testing.T) { test(newSpreadCluster(t, 1, shortLink, narrowClientLink)) })
 	}
 	run("gRPC", func(w *world) {
-		service := logv1.NewLogServiceClient(must(grpcbalance.NewClient("tidewire:///"+w.addresses(clientPort, nil), grpcOptions(w.newHost())...)))
-		w.crosses("produce", func(ctx context.Context) error {
-			return errorOf(service.Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "a", Value: largeValue()}}))
-		})
-		w.crosses("consume", func(ctx context.Context) error {
-			return errorOf(service.Consume(ctx, &logv1.ConsumeRequest{Stream: "a"}))
-		})
+		w.crossesWithGRPC(must(grpcbalance.NewClient("tidewire:///"+w.addresses(clientPort, nil), grpcOptions(w.newHost())...)))
 	})
 	run("Kafka", func(w *world) {
 		c := w.connectKafka(kgo.RequestTimeoutOverhead(crossingTime))
