@@ -32,17 +32,18 @@ var waiters = sync.Pool{New: func() any { return &waiter{done: make(chan struct{
 
 // batchResult is the result of a batch, on its way to the callbacks.
 type batchResult struct {
-	ack   Ack // of the first record
-	err   error
-	calls []completion
-	mark  chan struct{} // if set, there is no result: run closes it when its turn comes
+	number uint64 // of the batch; 0 if the result need not wait for earlier ones
+	ack    Ack    // of the first record
+	err    error
+	calls  []completion
+	mark   chan struct{} // if set, there is no result: run closes it when its turn comes
 }
 
 // mostSpares is how many slices of completions are kept for reuse. A client of hundreds of partitions needs a few for each.
 const mostSpares = 1024
 
 // callbacks calls the functions that were given to PublishAsync. It uses one goroutine, and calls in the order
-// in which the batches were answered. So a slow callback delays other callbacks, but never the connection.
+// in which it gets the results. So a slow callback delays other callbacks, but never the connection.
 type callbacks struct {
 	wake chan struct{}
 

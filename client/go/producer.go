@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,7 +35,7 @@ type producer struct {
 	lastNumber uint64        // number of the last batch that was begun
 	flushTo    uint64        // batches up to this number are sent without waiting for an answer
 	flushes    []flushWait
-	results    []batchResult // of batches whose callbacks are not called yet; empty when mu is not held
+	results    []batchResult // of batches whose callbacks are not called yet
 
 	lastBytes int   // size of the last batch, as an estimate for the next one
 	clock     int64 // the last time read, Unix ms
@@ -355,17 +356,30 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 		if err != nil {
 			ack = Ack{}
 		}
-		p.results = append(p.results, batchResult{ack: ack, err: err, calls: b.calls})
+		p.results = append(p.results, batchResult{ack: ack, err: err, calls: b.calls, number: b.number})
 		b.calls = nil
 	}
 }
 
-// queueCallbacksLocked passes all results to the goroutine that runs the callbacks.
+// queueCallbacksLocked passes the results to the goroutine that runs the callbacks, in the order of their batches. A node
+// may answer a batch that was sent again after a later one, whose result then waits.
 func (p *producer) queueCallbacksLocked() {
-	if len(p.results) > 0 {
-		p.c.callbacks.add(p.results...)
-		clear(p.results)
-		p.results = p.results[:0]
+	n := len(p.results)
+	if n == 0 {
+		return
+	}
+	slices.SortStableFunc(p.results, func(a, b batchResult) int { return cmp.Compare(a.number, b.number) })
+	for i := range p.queue.len() {
+		if b := p.queue.at(i); !b.finished {
+			for n > 0 && p.results[n-1].number > b.number {
+				n--
+			}
+			break
+		}
+	}
+	if n > 0 {
+		p.c.callbacks.add(p.results[:n]...)
+		p.results = slices.Delete(p.results, 0, n)
 	}
 }
 
@@ -381,6 +395,7 @@ func (p *producer) removeFinishedLocked() {
 }
 
 func (p *producer) flushedLocked() {
+	p.queueCallbacksLocked()
 	if len(p.flushes) == 0 {
 		return
 	}

@@ -184,7 +184,7 @@ func TestRefusedBatch(t *testing.T) {
 	if !errors.As(r.err, &e) || e.Code != wire.CodeSubjectMismatch || !strings.Contains(r.err.Error(), "1 records") {
 		t.Fatal(r.err)
 	}
-	o.want(t, "2:SUBJECT_MISMATCH", "1@41", "3@42")
+	o.want(t, "1@41", "2:SUBJECT_MISMATCH", "3@42")
 	if err := c.Flush(t.Context()); err != nil {
 		t.Fatal("Flush returns the same error again:", err)
 	}
@@ -245,7 +245,7 @@ func TestUnknownOutcomeBeforeAcks(t *testing.T) {
 	}
 	p.ack(corr, 1, 1, 41)
 	wantFlushed(t, done)
-	o.want(t, "2@42", "3@43", "1@41")
+	o.want(t, "1@41", "2@42", "3@43")
 }
 
 // If a deleted stream is back when the producer opens a new session, the
