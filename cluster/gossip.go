@@ -96,8 +96,9 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	m := c.MemberlistConfig
 	m.Transport, m.SecretKey, m.Logger = g.transport, key, g.logger
 	m.ProbeInterval, m.GossipInterval = probeInterval, gossipInterval
-	m.AwarenessMaxMultiplier = 1 // a probe takes one interval at most
-	m.EnableCompression = false  // there is little to compress
+	m.ProbeTimeout = probeInterval * 3 / 4 // then it opens a connection, whose handshake adds to the load of a narrow link
+	m.AwarenessMaxMultiplier = 1           // a probe takes one interval at most
+	m.EnableCompression = false            // there is little to compress
 	if g.serf, err = serf.Create(c); err != nil {
 		_ = g.transport.Shutdown()
 		return nil, err

@@ -74,7 +74,7 @@
 //
 // # Several replicas
 //
-//	group_early.go       the leader sends entries to followers while it syncs them itself
+//	group_pipeline.go    the leader sends entries while it syncs them itself, and before earlier ones are answered
 //	group_push.go        the leader tells followers which entries are committed
 //	group_rest.go        an idle group sends no heartbeats, and relies on the connections between its nodes
 //	group_confirm.go     a replica waits until it has everything that was acknowledged
@@ -100,7 +100,7 @@
 //	the group's resolver        waits for raft's futures, so that refused entries are noticed
 //	the group's leadership      handles each gain and loss of leadership, one after the other
 //	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
-//	one goroutine per request   Group.Serve, for another node (mux_serve.go)
+//	one goroutine per request   Group.Serve, for another node; the appends of a group share one (mux_serve.go)
 //	a connection's writer       sends the frames of many groups with one write (mux_conn.go)
 //
 // # Problems of hashicorp/raft
@@ -116,7 +116,7 @@
 //   - A voter refuses a candidate that was added without its knowledge. Here a longer log gets the vote (group_vote.go).
 //   - A leadership transfer may never end, #696. The group then restarts raft (group_stuck.go).
 //   - An election never ends if a vote takes longer than its timeout. Here the timeout grows (group_timers.go).
-//   - A pipeline may wait for ever, #612. Here there is no pipeline (group_transport.go).
+//   - A pipeline may wait for ever, #612. Here the transport has its own (group_pipeline.go).
 //   - If the transport lacks one method, raft silently disables pre-vote. The transport has it (group_transport.go).
 //   - raft continues after a failed write. The group stops (group.go).
 package raft

@@ -115,3 +115,32 @@ func TestTheSlowerFollowerStaysInStep(t *testing.T) {
 		}
 	})
 }
+
+// The pipeline of a deposed leader may still be loading. It must not send its successor's entries in its own term.
+func TestAPipelineLoadsNothingAfterItsTerm(t *testing.T) {
+	node := newNode(t)
+	node.open()
+	g, _ := node.follower(t)
+	successor := oneEntry(3, 10)
+	successor.PrevLogTerm = 1
+	_, err := g.Deliver(successor)
+	must(t, err)
+	wantErr(t, g.loadNext(&hraft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2}, 3, maxAppendBytes), ErrNotLeader)
+}
+
+// An older build refuses to hear of a data connection, and gets the entries on the control connection.
+func TestAnOlderBuildGetsOneConnection(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		w.mu.Lock()
+		w.refuseRoles = true
+		w.mu.Unlock()
+		w.net.cut("1.1")
+		pass(redialLimit)
+		for range 3 {
+			w.publish("1.1")
+		}
+		if n := len(w.net.open["1.1"]); n != 2 {
+			t.Errorf("the leader has %d connections to two followers", n)
+		}
+	})
+}

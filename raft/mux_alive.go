@@ -27,7 +27,7 @@ var errSilent = errors.New("raft: nothing arrived from the other node for too lo
 // peerActivity is what all connections with one node have seen. The times are Unix nanoseconds.
 type peerActivity struct {
 	heard atomic.Int64 // when the last bytes arrived
-	slow  atomic.Int64 // when bytes last arrived of a frame that has taken longer than pingAfter
+	slow  atomic.Int64 // the last progress of a frame or a packet that has taken longer than pingAfter
 }
 
 // activity returns the peerActivity of a server.
@@ -51,7 +51,7 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 	for n := 1; ; n++ {
 		select {
 		case <-tick.C:
-			if c.silent() {
+			if c.noteCongestion(); c.silent() {
 				c.close()
 				return
 			}
@@ -61,7 +61,7 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 			c.mu.Lock()
 			if c.measures && n%2 == 0 {
 				c.sendTimedPingLocked()
-			} else if !c.wrote {
+			} else if !c.wrote && time.Now().After(c.pongDue) {
 				c.sendPingLocked(wire.OpPing, wire.Ping{}, 0)
 			}
 			c.wrote = false
@@ -75,10 +75,21 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 	}
 }
 
+// noteCongestion counts the slow progress of this end's own packets as a sign of life. The other node's TCP stops
+// sending while the acks that it waits for stand in the same queue.
+func (c *muxConn) noteCongestion() {
+	if !c.isData.Load() && since(c.heard.Load()) < aliveFor {
+		return
+	}
+	if at := congestedAt(c.conn); at.After(time.Unix(0, c.peer.slow.Load())) {
+		c.peer.slow.Store(at.UnixNano())
+	}
+}
+
 // silent reports whether the connection counts as lost.
 func (c *muxConn) silent() bool {
 	if c.isData.Load() {
-		return c.silence() > dataLostAfter || since(c.peer.heard.Load()) > lostAfter
+		return c.silence() > dataLostAfter || since(max(c.peer.heard.Load(), c.peer.slow.Load())) > lostAfter
 	}
 	return c.silence() > lostAfter
 }
@@ -141,6 +152,9 @@ func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
 	if op == wire.OpPing {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if corr != 0 {
+			c.pongDue = time.Now().Add(2*pingAfter + gatherTime)
+		}
 		c.sendPingLocked(wire.OpPong, p, corr)
 	} else if corr != 0 {
 		c.trips.add(time.Duration(c.clock()-corr) * time.Microsecond)

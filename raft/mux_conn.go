@@ -62,6 +62,7 @@ type muxConn struct {
 	mu       sync.Mutex // guards the fields below
 	closed   bool
 	measures bool      // this end measures the round trip
+	pongDue  time.Time // the other end does, so this one will send a PONG by then
 	writing  bool      // a goroutine is writing, or is about to
 	wrote    bool      // something was written since keepAlive last checked
 	small    []byte    // encoded frames without a body

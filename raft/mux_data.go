@@ -44,9 +44,8 @@ func (l *link) runData(ctx context.Context, control *session) error {
 		return err
 	}
 	control.measure()
-	dialing, cancel := context.WithTimeout(ctx, dataLostAfter)
-	conn, err := l.mux.cfg.Dial(dialing, l.to)
-	if cancel(); err != nil {
+	conn, err := l.dial(ctx, dataLostAfter)
+	if err != nil {
 		return fmt.Errorf("opening the data connection: %w", err)
 	}
 	s := newSession(ctx, conn, l.to, control.peer)

@@ -3,18 +3,22 @@ package raft
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"sync"
 	"syscall"
 	"time"
 
 	"go.uber.org/zap"
+
+	netlink "github.com/tidewire/tidewire/internal/link"
 )
 
 const (
 	// A link waits before it dials again: redialAfter at first, then twice as long each time, up to redialLimit.
 	redialAfter = 10 * time.Millisecond
 	redialLimit = 500 * time.Millisecond
-	// dialTime is how long one attempt to connect may take.
+	// dialTime is how long one attempt to connect may take without progress.
 	dialTime = lostAfter
 	// unansweredBytes limits the payload of bulk frames that wait for an answer from
 	// one node, because that node holds them in memory. Further bulk frames wait here.
@@ -48,9 +52,7 @@ func (l *link) run() {
 	pause := redialAfter
 	logged := false // the reason for the missing connection was logged
 	for l.ctx.Err() == nil {
-		ctx, cancel := context.WithTimeout(l.ctx, dialTime)
-		conn, err := l.mux.cfg.Dial(ctx, l.to)
-		cancel()
+		conn, err := l.dial(l.ctx, dialTime)
 		if err == nil {
 			began := time.Now()
 			s := newSession(l.ctx, conn, l.to, l.mux.activity(l.to))
@@ -80,6 +82,17 @@ func (l *link) run() {
 		}
 		pause = min(2*pause, redialLimit)
 	}
+}
+
+// dial makes one attempt to connect. MuxConfig.Dial may report progress, which restarts the timeout.
+func (l *link) dial(ctx context.Context, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := netlink.WithStallTimeout(ctx, timeout, context.DeadlineExceeded)
+	defer cancel()
+	conn, err := l.mux.cfg.Dial(ctx, l.to)
+	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+		err = fmt.Errorf("no answer within %v: %w", timeout, err)
+	}
+	return conn, err
 }
 
 // serve runs both connections of the link until one of them is lost, and returns why.

@@ -26,6 +26,8 @@ type watchedTrio struct {
 	held     chan struct{}                  // requests wait until it is closed; nil: they do not
 	requests map[ServerID]requestCount      // by receiver
 	alter    func(corr uint32, kind *uint8) // changes the kind of a request, as its receiver sees it; may be nil
+
+	refuseRoles bool // the nodes do not know kindRole
 }
 
 type requestCount struct{ answered, unanswered int }
@@ -163,7 +165,7 @@ func (c watchedConn) Write(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if f.Op == wire.OpRaft && rest[wire.HeaderBytes+1] != kindRole {
+		if f.Op == wire.OpRaft {
 			c.note(f.Corr, rest[wire.HeaderBytes:][:size])
 		}
 		rest = rest[wire.HeaderBytes+size:]
@@ -176,6 +178,14 @@ func (c watchedConn) note(corr uint32, body []byte) {
 	w := c.trio
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	kind, payload, sum := &body[1], body[2:len(body)-sumBytes], body[len(body)-sumBytes:]
+	defer func() { binary.LittleEndian.PutUint32(sum, addSum(sumOf(corr, uint64(body[0]), *kind), payload)) }()
+	if *kind == kindRole {
+		if w.refuseRoles {
+			*kind = unknownKind
+		}
+		return
+	}
 	n := w.requests[c.to]
 	if corr == noAnswer {
 		n.unanswered++
@@ -184,8 +194,6 @@ func (c watchedConn) note(corr uint32, body []byte) {
 	}
 	w.requests[c.to] = n
 	if w.alter != nil {
-		kind, payload := &body[1], body[2:len(body)-sumBytes]
 		w.alter(corr, kind)
-		binary.LittleEndian.PutUint32(body[len(body)-sumBytes:], addSum(sumOf(corr, 1, *kind), payload))
 	}
 }

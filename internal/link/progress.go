@@ -15,7 +15,8 @@ func Allow(bytes int, timeout time.Duration) time.Duration {
 
 type progressKey struct{}
 
-// WithStallTimeout returns a context that ends with cause when a request of the Go client has made no progress for d.
+// WithStallTimeout returns a context that ends with cause when a request of the Go client, or a node's
+// handshake, has made no progress for d.
 func WithStallTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stalled := time.AfterFunc(d, func() { cancel(cause) })

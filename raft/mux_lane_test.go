@@ -1,0 +1,101 @@
+package raft
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// oneEntry returns an append of term 3 with an entry of that size; without bytes, it is a barrier.
+func oneEntry(index uint64, size int) *hraft.AppendEntriesRequest {
+	l := &hraft.Log{Index: index, Term: 3, Data: bytes.Repeat([]byte{7}, size)}
+	if size == 0 {
+		l.Type = hraft.LogBarrier
+	}
+	return &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 3, PrevLogEntry: index - 1, PrevLogTerm: 3, Entries: []*hraft.Log{l}}
+}
+
+// Empty, small and bulk frames have different queues, and the follower's disk is busy while they arrive.
+func TestALaneKeepsTheOrder(t *testing.T) {
+	n, node := newMuxNet(t, true), newNode(t)
+	a := n.add("1.1")
+	n.add("2.1")
+	node.open()
+	g, _ := node.follower(t)
+	n.serve("2.1", g)
+	a.Connect("2.1")
+	eventually(t, "a lane", func() bool { return a.lane(1, "2.1") != nil })
+	_, release := node.fs.holdSync()
+	lane, sizes := a.lane(1, "2.1"), []int{1, 0, bulkBytes, bulkBytes, bulkBytes, bulkBytes, bulkBytes, bulkBytes, 0, 4 * bulkBytes}
+	var answers []awaitAnswer
+	for i := range 10 * len(sizes) {
+		req := oneEntry(uint64(3+i), sizes[i%len(sizes)])
+		if i == 0 {
+			req.PrevLogTerm = 1
+		}
+		await, err := lane.trySend(req), error(nil)
+		if await == nil {
+			await, err = lane.send(t.Context(), req)
+		}
+		must(t, err)
+		answers = append(answers, await)
+	}
+	release()
+	for i, await := range answers {
+		var resp hraft.AppendEntriesResponse
+		if must(t, await(t.Context(), &resp)); !resp.Success {
+			t.Fatalf("append %d was refused: %+v", i, resp)
+		}
+	}
+}
+
+func TestJoinAppends(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(third *hraft.AppendEntriesRequest)
+		want   int
+	}{
+		"consecutive":   {func(*hraft.AppendEntriesRequest) {}, 3},
+		"a gap":         {func(r *hraft.AppendEntriesRequest) { *r = *oneEntry(8, 1) }, 2},
+		"a later term":  {func(r *hraft.AppendEntriesRequest) { r.Term++ }, 2},
+		"another entry": {func(r *hraft.AppendEntriesRequest) { r.PrevLogTerm-- }, 2},
+		"too large":     {func(r *hraft.AppendEntriesRequest) { *r = *oneEntry(7, maxAppendBytes) }, 2},
+	} {
+		third := oneEntry(7, 1)
+		tc.change(third)
+		req, n := joinAppends([]job{{request: oneEntry(5, 1)}, {request: oneEntry(6, 1)}, {request: third}})
+		if n != tc.want || len(req.Entries) != n || req.PrevLogEntry != 4 {
+			t.Errorf("%s: joined %d appends into %+v, want %d", name, n, req, tc.want)
+		}
+	}
+}
+
+// A firewall drops the packets of the data connection only.
+func TestASilentDataConnectionIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, dials := newMuxNet(t, true), 0
+		n.add("2.1")
+		a := n.add("1.1", func(c *MuxConfig) {
+			dial := c.Dial
+			c.Dial = func(ctx context.Context, to ServerID) (net.Conn, error) {
+				if dials++; dials != 2 {
+					return dial(ctx, to)
+				}
+				ours, theirs := net.Pipe()
+				go io.Copy(io.Discard, theirs)
+				return ours, nil
+			}
+		})
+		a.Connect("2.1")
+		for _, d := range []time.Duration{dataLostAfter + 2*dataPingAfter, time.Minute} {
+			if pass(d); dials != 4 || a.lane(1, "2.1") == nil {
+				t.Fatalf("after %v, there were %d dials and the links are %+v; want one new pair", d, dials, a.Links())
+			}
+		}
+	})
+}
