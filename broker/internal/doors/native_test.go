@@ -33,7 +33,7 @@ var nativeDoor = &adapter[*native]{
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES",
-			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS RAFT",
+			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE RAFT",
 		},
 	},
 	dial: dialNative,
