@@ -7,6 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	netlink "github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -57,7 +58,7 @@ const (
 	// farAppends and pipelineBytes limit the pipeline to a follower that is at least farRoundTrip away.
 	farAppends    = 64
 	pipelineBytes = 16 << 20
-	farRoundTrip  = time.Millisecond
+	farRoundTrip  = netlink.Far
 	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, so a slow connection that breaks
 	// again and again still completes most of its appends.
 	firstAppendBytes = 16 << 10
@@ -120,7 +121,7 @@ func (s *followers) closePipelines(match func(hraft.ServerID) bool) {
 // of State holds until StoreLogs returns. It does not block.
 func (g *Group) sendEarly(logs []*hraft.Log) {
 	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader && mayGoEarly(logs) {
-		r.trans.fill(logs)
+		r.trans.fill(logs, logs[len(logs)-1].Index)
 	}
 }
 
@@ -128,8 +129,9 @@ func (g *Group) sendEarly(logs []*hraft.Log) {
 func (g *Group) wrote(logs []*hraft.Log) {
 	var roundTrip time.Duration
 	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader {
-		r.trans.fill(nil)
-		roundTrip = r.trans.quorumRoundTrip()
+		if far := r.trans.fill(nil, logs[len(logs)-1].Index); far {
+			roundTrip = r.trans.quorumRoundTrip()
+		}
 	}
 	if g.cfg.wrote != nil {
 		g.cfg.wrote(logs, roundTrip)
@@ -161,15 +163,20 @@ func mayGoEarly(logs []*hraft.Log) bool {
 		len(logs) <= maxAppendEntries && (len(logs) == 1 || payloadBytes(logs) <= maxAppendBytes)
 }
 
-// fill lets all pipelines send. writing are the entries that the leader is writing and that may go early.
-func (t *transport) fill(writing []*hraft.Log) {
+// fill lets the pipelines send that have not reached entry last, and reports whether any follower is far. writing are the
+// entries that the leader is writing and that may go early.
+func (t *transport) fill(writing []*hraft.Log, last uint64) (far bool) {
 	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.writing = writing
 	for _, f := range s.byServer {
-		t.fillLocked(f)
+		if f.pipeline != nil && uint64(f.pipeline.end.index) < last {
+			t.fillLocked(f)
+		}
+		far = far || f.pipeline.far()
 	}
+	return far
 }
 
 // fillLocked sends f the next append, if there are entries for it and its pipeline has room. It does not block.

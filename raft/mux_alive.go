@@ -161,7 +161,8 @@ func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
 	}
 }
 
-// roundTrips holds the round trips of the last four seconds. The shortest one has waited least for a busy CPU.
+// roundTrips estimates the delay of the network. The shortest round trip has waited least for a busy CPU. Load scatters
+// round trips and distance does not, so the estimate rises only if most of the last four seconds agree.
 type roundTrips struct {
 	recent [8]time.Duration // only the goroutine that reads uses recent and count
 	count  int
@@ -171,7 +172,13 @@ type roundTrips struct {
 func (r *roundTrips) add(d time.Duration) {
 	r.recent[r.count%len(r.recent)] = d
 	r.count++
-	r.least.Store(int64(slices.Min(r.recent[:min(r.count, len(r.recent))])))
+	sorted := r.recent
+	slices.Sort(sorted[:])
+	if r.count == 1 || d < r.shortest() {
+		r.least.Store(int64(d))
+	} else if sorted[len(sorted)*5/8] < sorted[0]*3/2 {
+		r.least.Store(int64(sorted[0]))
+	}
 }
 
 // shortest returns 0 before the first measurement.

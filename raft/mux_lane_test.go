@@ -99,3 +99,23 @@ func TestASilentDataConnectionIsReplaced(t *testing.T) {
 		}
 	})
 }
+
+func TestRoundTripsTellDistanceFromLoad(t *testing.T) {
+	var r roundTrips
+	for _, step := range []struct {
+		samples []time.Duration
+		want    time.Duration
+	}{
+		{[]time.Duration{9, 1, 2}, 1},
+		{[]time.Duration{30, 80, 45, 120, 60, 35, 90, 200, 70}, 1},
+		{[]time.Duration{510, 500, 900, 520, 505, 540, 501, 800}, 500},
+		{[]time.Duration{2}, 2},
+	} {
+		for _, d := range step.samples {
+			r.add(d)
+		}
+		if got := r.shortest(); got != step.want {
+			t.Errorf("got %d after %d, want %d", got, step.samples, step.want)
+		}
+	}
+}
