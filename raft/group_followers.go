@@ -46,6 +46,7 @@ type follower struct {
 	probing       bool        // a probe waits for its answer
 	confirmed     uint64      // the last read that an answered probe covers
 	pipeline      *pipeline   // nil until it accepts an append
+	lastSize      int         // pipeline.size of the last pipeline
 	current       time.Time   // it has all entries that the leader had at this time
 	heartbeats    int         // how many it has answered since its last entry or probe
 	rest          *leaderRest // nil if it does not rest
@@ -111,16 +112,22 @@ func (s *followers) close() {
 	s.endLocked()
 }
 
+// shortenAfterBreak leaves req one entry if the connection to f has broken, because the next one may not last for more.
+func (s *followers) shortenAfterBreak(f *follower, req *hraft.AppendEntriesRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.broke {
+		req.Entries = req.Entries[:min(1, len(req.Entries))]
+	}
+}
+
 // appendBegan notes that raft's own append to f has begun, and reports whether it continues what f is known to have.
-// After a broken connection it leaves req one entry, because the next connection may not last for more.
 func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (continues bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.appending, f.firstAsked = true, cmp.Or(f.firstAsked, req.PrevLogEntry)
 	if len(req.Entries) > 0 {
-		if f.heartbeats = 0; f.broke {
-			req.Entries = req.Entries[:1]
-		}
+		f.heartbeats = 0
 	}
 	return f.matched == req.PrevLogEntry
 }

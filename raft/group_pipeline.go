@@ -59,8 +59,8 @@ const (
 	farAppends    = 64
 	pipelineBytes = 16 << 20
 	farRoundTrip  = netlink.Far
-	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, so a slow connection that breaks
-	// again and again still completes most of its appends.
+	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, and falls to a quarter with each
+	// failure. So a slow connection that breaks again and again still completes most of its appends.
 	firstAppendBytes = 16 << 10
 )
 
@@ -92,7 +92,7 @@ func (t *transport) openPipeline(f *follower) {
 		return
 	}
 	if lane := t.group.lane(ServerID(f.id)); lane != nil {
-		p := &pipeline{lane: lane, size: firstAppendBytes, end: position{storage.Term(f.term), storage.Index(f.matched)}}
+		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: position{storage.Term(f.term), storage.Index(f.matched)}}
 		p.ctx, p.cancel = context.WithCancel(s.ctx)
 		f.pipeline = p
 		t.fillLocked(f)
@@ -102,7 +102,7 @@ func (t *transport) openPipeline(f *follower) {
 func (f *follower) closePipelineLocked() {
 	if f.pipeline != nil {
 		f.pipeline.cancel()
-		f.pipeline = nil
+		f.pipeline, f.lastSize = nil, f.pipeline.size
 	}
 }
 

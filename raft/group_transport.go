@@ -162,6 +162,7 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 
 // sendEntries sends raft's own append, and opens a pipeline if the follower accepts it.
 func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+	t.followers.shortenAfterBreak(f, req)
 	err := t.load(req)
 	if err != nil {
 		return err
@@ -183,6 +184,7 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 		if err == nil || len(req.Entries) == 0 || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
 			return err
 		}
+		t.followers.shortenAfterBreak(f, req)
 	}
 }
 
