@@ -84,7 +84,7 @@ func (s *Service) stopping() bool {
 // connect makes a client with an identity.
 func (s *Service) connect(ctx context.Context, id *auth.Identity) (*client.Client, error) {
 	c, err := client.Connect(ctx, s.node.Address(), client.WithDialer(s.node.DialAs(*id)), client.WithName("LogService"), client.WithCloseTimeout(closeTimeout),
-		client.WithMaxInFlight(int(min(s.memory.Transit.Limit()/2, 64<<20)))) // it also keeps the records of calls that were cancelled
+		client.WithLocalReads(), client.WithMaxInFlight(int(min(s.memory.Transit.Limit()/2, 64<<20)))) // it also keeps the records of calls that were cancelled
 	return c, wireError(err)
 }
 

@@ -46,6 +46,7 @@ func (c *Client) supervise() {
 // serveLocked registers cn as the connection to its node, reads from it until it ends, and returns it. If the node has
 // a connection already, it returns that one, and the caller closes cn.
 func (c *Client) serveLocked(cn *conn) *conn {
+	c.topology.firstNode.CompareAndSwap(0, cn.welcome.Node)
 	node, e := cn.welcome.Node, c.endpointLocked(cn.address)
 	if e.node != 0 && e.node != node && !e.balanced {
 		e.balanced, e.probed = true, time.Time{}

@@ -49,6 +49,7 @@ func (s State) String() string {
 type config struct {
 	name            string
 	zone            string
+	localReads      bool
 	idempotent      bool
 	compress        bool
 	maxInFlight     int

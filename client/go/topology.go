@@ -21,6 +21,8 @@ const maxRoutes = 1 << 16
 // topology is what the client knows about streams, partitions and nodes. It is a cache
 // and may be out of date. If the client therefore asks the wrong node, that node says so.
 type topology struct {
+	firstNode atomic.Uint64 // the node of the first connection
+
 	c    *Client
 	last atomic.Pointer[route] // of the last subject: most programs publish many records in a row to one subject
 

@@ -14,11 +14,17 @@ import (
 // Publishes, consumer groups and queues always go to the leader.
 func WithZone(zone string) Option { return func(c *config) { c.zone = zone } }
 
+// WithLocalReads is WithZone for a client that runs beside a node. Its zone is only the node that answers Connect.
+func WithLocalReads() Option { return func(c *config) { c.localReads = true } }
+
 // zonePause is the shortest time between two attempts of a subscription to return to the client's zone.
 const zonePause = 10 * time.Second
 
 // inZone reports whether the client has a zone, and the node is in it.
 func (t *topology) inZone(node uint64) bool {
+	if t.c.cfg.localReads {
+		return node == t.firstNode.Load()
+	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.c.cfg.zone != "" && t.zones[node] == t.c.cfg.zone
@@ -38,7 +44,7 @@ func (c *Client) sortForReading(nodes []uint64) {
 
 // outsideZone reports whether the session reads in another zone than it should.
 func (b *readSession) outsideZone() bool {
-	return b.s.c.cfg.zone != "" && !b.s.atLeader && !b.s.c.topology.inZone(b.cn.welcome.Node)
+	return (b.s.c.cfg.zone != "" || b.s.c.cfg.localReads) && !b.s.atLeader && !b.s.c.topology.inZone(b.cn.welcome.Node)
 }
 
 // returnToZoneLocked subscribes again if a node in the client's zone can serve a partition of the session.

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 func (m *machine) zone() string { return fmt.Sprint("zone-", m.id) }
@@ -110,6 +111,34 @@ func TestReadersLeaveAFollowerThatStaysBehind(t *testing.T) {
 	w.narrowTo(follower, w.link.BytesPerSecond)
 	publish(100, 10)
 	w.wantReadAt(follower)
+}
+
+// Each reader of another replica would need its own copy of the records on the link.
+func TestForwardedReadersReturnToTheirNode(t *testing.T) {
+	w, _, follower := newZones(t)
+	var read [4]uint64
+	for i := range read {
+		stream := must(w.logServiceAt(follower).ConsumeStream(w.ctx))
+		w.ok(stream.Send(&logv1.ConsumeStreamRequest{Filter: "a"}), "send")
+		go func() {
+			for got, err := stream.Recv(); err == nil; got, err = stream.Recv() {
+				read[i] += uint64(len(got.Records))
+			}
+		}()
+	}
+	time.Sleep(time.Second)
+	w.wantReadAt(follower)
+	producer := w.connect()
+	w.narrowTo(follower, 20_000)
+	time.AfterFunc(15*time.Second, func() { w.narrowTo(follower, 250_000) })
+	const records = 1200
+	for range records {
+		must(producer.Publish(w.ctx, client.Message{Subject: "a", Value: make([]byte, 10_000)}))
+		time.Sleep(100 * time.Millisecond)
+	}
+	if w.wantReadAt(follower); read != [...]uint64{records, records, records, records} {
+		t.Errorf("the readers have %d of %d records", read, records)
+	}
 }
 
 // The follower lacks only a few records, which are only a moment old. It needs ten seconds for them.
