@@ -147,17 +147,18 @@ type Server struct {
 	adminv1.UnsafeClientServiceServer
 	adminv1.UnsafeForecastServiceServer
 
-	cfg      Config
-	roster   *roster.Roster
-	grpc     *grpc.Server
-	health   *health.Server
-	draining atomic.Bool
-	cutOff   cutOff
-	reading  atomic.Int32    // goroutines that read the disk for a look at the cluster
-	ending   context.Context // ends streams that only watch
-	end      context.CancelFunc
-	lane              // of the callers that have none of their own
-	lanes    sync.Map // of the others, see laneOf
+	cfg       Config
+	clusterID func() string
+	roster    *roster.Roster
+	grpc      *grpc.Server
+	health    *health.Server
+	draining  atomic.Bool
+	cutOff    cutOff
+	reading   atomic.Int32    // goroutines that read the disk for a look at the cluster
+	ending    context.Context // ends streams that only watch
+	end       context.CancelFunc
+	lane               // of the callers that have none of their own
+	lanes     sync.Map // of the others, see laneOf
 }
 
 // New makes a server, which Serve starts.
@@ -175,6 +176,7 @@ func New(cfg Config) *Server {
 		cfg.Callers = byNode{cfg.Node}
 	}
 	s := &Server{cfg: cfg, roster: roster.Of(cfg.Node), health: health.NewServer(), lane: newLane()}
+	s.clusterID = sync.OnceValue(func() string { return cfg.Node.Info().Cluster })
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
 		grpc.Creds(callers{quota.Of(cfg.Node)}),

@@ -24,6 +24,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/internal/explain"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -109,6 +110,9 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 		calls, refusal = nil, build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))
 	} else if strings.HasPrefix(info.FullMethodName, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
 		calls = lane.checks
+	}
+	if meant := info.Header.Get(logv1.ClusterHeader); len(meant) > 0 && meant[0] != s.clusterID() {
+		calls, refusal = nil, build(codes.Unavailable, "this address leads to another cluster than the one that the call is meant for")
 	}
 	if calls != nil && s.turn(calls) {
 		from.admitted++

@@ -519,7 +519,7 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 			t.addresses = union(t.addresses, t.cn.answering(ctx, t.advertised))
 		}
 		address := t.addresses[t.at%len(t.addresses)]
-		t.conn, err = t.cn.proof.dialAdmin(address, copyOptions(address, max(t.cn.timeout, restoreTimeout))...)
+		t.conn, err = t.cn.proof.dialAdmin(address, copyOptions(address, t.cn.cluster, max(t.cn.timeout, restoreTimeout))...)
 	}
 	return t.conn, err
 }

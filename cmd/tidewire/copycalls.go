@@ -10,11 +10,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/localname"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 const (
@@ -24,14 +26,18 @@ const (
 	copiesAtOnce = 4
 )
 
-// copyOptions returns the options for a connection on which a restore or a mirror sends records.
+// copyOptions returns the options for a connection on which a restore or a mirror sends records. Each call
+// names the cluster, if that is known.
 //
 // On a narrow link, a large request takes minutes. So it has no deadline that the node knows of: the node then limits
 // the time after the request has arrived, and the keepalive finds a silent node.
-func copyOptions(address string, timeout time.Duration) []grpc.DialOption {
+func copyOptions(address, cluster string, timeout time.Duration) []grpc.DialOption {
 	limit := func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 		call, cancel := copyContext(ctx, proto.Size(request.(proto.Message)), timeout)
 		defer cancel()
+		if cluster != "" {
+			call = metadata.AppendToOutgoingContext(call, logv1.ClusterHeader, cluster)
+		}
 		err := invoke(call, method, request, answer, conn, options...)
 		switch {
 		case status.Code(err) != codes.Canceled || ctx.Err() != nil:

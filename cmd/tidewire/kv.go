@@ -361,6 +361,7 @@ print only these.`,
 			a.exactIfPiped()
 			lines := json.NewEncoder(a.out)
 			lines.SetEscapeHTML(false)
+			defer cn.watchLeaders(cl.Unreachable)()
 			left := changes
 			for e, err := range cl.KV(args[0]).Watch(ctx, args[1:]...) {
 				if ctx.Err() != nil {

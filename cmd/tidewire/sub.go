@@ -160,7 +160,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	}
 	defer cl.Close()
 	if v.as != "" || v.queue != "" {
-		defer v.watchLeaders(cl)()
+		defer v.watchLeaders(cl.Unreachable)()
 		return v.readShared(ctx, cl, filter, start, write)
 	}
 	if v.noFollow || v.last > 0 {
@@ -171,6 +171,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 
 // follow prints the records of before, if there are any, and then those of a subscription.
 func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption, before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
+	defer v.watchLeaders(cl.Unreachable)()
 	s, err := v.subscribe(ctx, cl, filter, start)
 	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err

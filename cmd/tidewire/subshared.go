@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -131,29 +130,5 @@ func (v *sub) consumed(ctx context.Context, c *client.Consumer) iter.Seq2[client
 			}
 			return
 		}
-	}
-}
-
-// watchLeaders tells the user if a leader stays out of reach. The consumer continues without its partitions meanwhile.
-func (v *sub) watchLeaders(cl *client.Client) (stop func()) {
-	stopping, stopped := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(stopped)
-		for failures := 0; ; {
-			select {
-			case <-stopping:
-				return
-			case <-time.After(v.timeout / 2):
-			}
-			if err := cl.Unreachable(); err == nil {
-				failures = 0
-			} else if failures++; failures == 2 { // the first may be an election
-				fmt.Fprintf(v.app.err, "some partitions are not read: %v\n", err)
-			}
-		}
-	}()
-	return func() {
-		close(stopping)
-		<-stopped
 	}
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +80,7 @@ func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Rang
 	}
 	for _, p := range led.Partitions {
 		if p.Leader == 0 {
-			return nil, nil, fmt.Errorf("partition %d has no leader", p.Number)
+			return nil, nil, cmp.Or(c.Client.Unreachable(), fmt.Errorf("partition %d has no leader", p.Number))
 		}
 		ranges, epochs = append(ranges, Range{p.LogStart, p.HighWatermark}), append(epochs, p.Epoch)
 	}

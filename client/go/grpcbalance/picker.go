@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
+	"google.golang.org/grpc/metadata"
 
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -18,6 +19,7 @@ func init() { balancer.Register(balancers{}) }
 
 // topology is where the partitions are. It never changes, except for what it remembers.
 type topology struct {
+	cluster string          // its id; empty with older builds
 	nodes   map[string]bool // by address: whether the node takes new calls; one that is stopping does not
 	streams map[uint64]*stream
 
@@ -184,7 +186,11 @@ type picker struct {
 
 // Pick implements balancer.Picker.
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	return balancer.PickResult{SubConn: p.at[p.choose(info.Ctx, info.FullMethodName)]}, nil
+	picked := balancer.PickResult{SubConn: p.at[p.choose(info.Ctx, info.FullMethodName)]}
+	if p.topology.cluster != "" {
+		picked.Metadata = metadata.Pairs(logv1.ClusterHeader, p.topology.cluster)
+	}
+	return picked, nil
 }
 
 func (p *picker) choose(ctx context.Context, method string) string {

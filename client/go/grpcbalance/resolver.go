@@ -147,6 +147,7 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 			r.cc.ReportError(errors.Join(errs...))
 		}
 	case changed:
+		t.cluster = r.home.GetClusterId()
 		state := resolver.State{Attributes: attributes.New(topologyKey{}, t), ServiceConfig: r.cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + Scheme + `":{}}]}`)}
 		for _, address := range slices.Sorted(maps.Keys(t.nodes)) {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address, ServerName: address})
