@@ -102,6 +102,7 @@ func (t *transport) openPipeline(f *follower) {
 func (f *follower) closePipelineLocked() {
 	if f.pipeline != nil {
 		f.pipeline.cancel()
+		f.credit.spent -= int64(f.pipeline.bytes) // the same entries must not wait for the throttle twice
 		f.pipeline, f.lastSize = nil, f.pipeline.size
 	}
 }
@@ -220,13 +221,18 @@ func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hr
 			a.current = now
 		}
 	}
+	if err := t.slowDown(p.ctx, f, payloadBytes(req.Entries)); err != nil {
+		return answerWith(nil, err)
+	}
+	t.followers.mu.Lock()
+	p.noteSent(a, req.Entries)
+	t.followers.mu.Unlock()
 	await, err := t.sendLoaded(f, p, req)
 	if err != nil {
 		return answerWith(nil, err)
 	}
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
-	p.noteSent(a, req.Entries)
 	p.loading = false
 	t.fillLocked(f)
 	return await
@@ -234,9 +240,6 @@ func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hr
 
 // sendLoaded returns when the next append can no longer overtake req.
 func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
-	if err := t.slowDown(p.ctx, f, payloadBytes(req.Entries)); err != nil {
-		return nil, err
-	}
 	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
 		var resp hraft.AppendEntriesResponse
 		err := t.sendOutline(p.ctx, f, req, &resp)

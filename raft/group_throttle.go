@@ -107,7 +107,9 @@ func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error 
 	mu.Unlock()
 	err := g.cfg.Learners.Wait(ctx, int64(bytes)-free)
 	mu.Lock()
-	c.sent, c.waiting = time.Now(), c.waiting-1
+	if c.sent, c.waiting = time.Now(), c.waiting-1; err != nil {
+		c.spent -= free
+	}
 	return err
 }
 

@@ -69,6 +69,18 @@ func (w *world) addReplica(learner *machine, limit time.Duration) time.Duration 
 	return 0
 }
 
+func produceUntil(ctx context.Context, c *client.Client, every time.Duration, size int) {
+	for tick := time.Tick(every); ctx.Err() == nil; <-tick {
+		_ = c.PublishAsync(ctx, sized(size), func(client.Ack, error) {})
+	}
+}
+
+func (m *machine) resetUntil(ctx context.Context, every time.Duration) {
+	for ; ctx.Err() == nil; time.Sleep(every) {
+		m.run.host.Reset()
+	}
+}
+
 func TestCatchUpFillsTheLink(t *testing.T) {
 	for name, c := range map[string]copyCase{
 		"small entries":        {records: 5000, size: 2000, link: 2 << 20},
@@ -98,11 +110,7 @@ func TestCatchUpOvertakesAFastProducer(t *testing.T) {
 			learner.setRoutes(Link{2 * zoneTrip, 1, 1 << 30})
 			ctx, stop := context.WithCancel(w.ctx)
 			producer := w.connect()
-			go func() {
-				for tick := time.Tick(2 * time.Millisecond); ctx.Err() == nil; <-tick {
-					_ = producer.PublishAsync(ctx, sized(2<<10), func(client.Ack, error) {})
-				}
-			}()
+			go produceUntil(ctx, producer, 2*time.Millisecond, 2<<10)
 			if took := w.addReplica(learner, 40*time.Second); took < 8*time.Second {
 				t.Errorf("3 MB of old records took only %v", took)
 			}
@@ -118,16 +126,23 @@ func TestCopiesResumeAfterResets(t *testing.T) {
 		t.Run(fmt.Sprint("compacted=", compacted), func(t *testing.T) {
 			w, learner := copyCase{records: 100, size: 40 << 10, compacted: compacted, link: 200 << 10}.prepare(t)
 			ctx, stop := context.WithCancel(w.ctx)
-			go func() {
-				for ; ctx.Err() == nil; time.Sleep(3 * time.Second) {
-					learner.run.host.Reset()
-				}
-			}()
+			go learner.resetUntil(ctx, 3*time.Second)
 			w.addReplica(learner, time.Minute)
 			stop()
 			w.await("copy", patience, w.settled)
 		})
 	}
+}
+
+// Each reset loses more bytes in flight than the move rate allows until the next one.
+func TestResentEntriesDoNotUseTheMoveRate(t *testing.T) {
+	w, learner := copyCase{records: 50, size: 10 << 10, link: 1 << 20, moveRate: 32 << 10}.prepare(t)
+	learner.setRoutes(Link{2 * zoneTrip, 1, 1 << 20})
+	ctx, stop := context.WithCancel(w.ctx)
+	defer stop()
+	go learner.resetUntil(ctx, 5*time.Second)
+	go produceUntil(ctx, w.connect(), 40*time.Millisecond, 10<<10)
+	t.Log(w.addReplica(learner, 2*time.Minute))
 }
 
 // An erasure reaches the records that an interrupted copy has fetched already.
