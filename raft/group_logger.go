@@ -51,13 +51,13 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 }
 
 // expected reports whether the message does not concern this replica:
-// there is nothing new for a snapshot, or the problem is another server.
+// there is nothing new for a snapshot, a replica catches up, or the problem is another server.
 func expected(args []any) bool {
 	for _, a := range args {
 		if a == "peer" || a == "target" {
 			return true
 		}
-		if err, ok := a.(error); ok && errors.Is(err, hraft.ErrNothingNewToSnapshot) {
+		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound)) {
 			return true
 		}
 	}
