@@ -26,6 +26,9 @@ func (n *muxNet) replicas() map[ServerID]*testPartition {
 			}
 		}
 	}
+	eventually(n.tb, "the links of the first voter", func() bool { // without them, its election fails, and any voter may win the next
+		return !slices.ContainsFunc(n.muxes["1.1"].Links(), func(l Link) bool { return !l.Up })
+	})
 	for _, id := range threeServers {
 		node := newNode(n.tb)
 		node.open()
