@@ -19,6 +19,9 @@ import (
 // lastProbe ends by itself, see Gossip.Close.
 var lastProbe = goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")
 
+// lastIndirectProbe is such a probe that another node has asked for.
+var lastIndirectProbe = goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).handleIndirectPing.func2")
+
 // gossipNode is a Gossip on its own port, and the nodes that it has reported.
 type gossipNode struct {
 	*Gossip
@@ -96,7 +99,7 @@ func expectNodes(t *testing.T, from <-chan Node, nodes ...*gossipNode) {
 
 // TestGossip lets nodes find each other through one of them, restart at other addresses, and fail.
 func TestGossip(t *testing.T) {
-	defer goleak.VerifyNone(t, goleak.IgnoreCurrent(), lastProbe)
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent(), lastProbe, lastIndirectProbe)
 	a, b, c := startGossip(t, 1, 1, "x", "secret"), startGossip(t, 2, 1, "x", "secret"), startGossip(t, 3, 7, "x", "secret")
 	for _, g := range []*gossipNode{b, c} {
 		if err := g.join(t, a); err != nil {

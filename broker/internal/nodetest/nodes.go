@@ -127,7 +127,8 @@ func runWithoutLeaks(m *testing.M) (code int) {
 		// gnet's worker pool lives as long as the process.
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
-		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"), // it ends by itself, see cluster.Gossip.Close
-		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))             // so does OpenCensus's
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),                // it ends by itself, see cluster.Gossip.Close
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).handleIndirectPing.func2"), // the same, for another node
+		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))                            // so does OpenCensus's
 	return code
 }
