@@ -362,15 +362,15 @@ func (c *rawConn) publishAnswer() (batches int, ok bool) {
 
 // illegalCredit asks for more credit than the limit, for numbers that are negative in two's complement, and for none.
 func illegalCredit(a *attack) {
-	for _, n := range []uint64{64<<20 + 1, 1 << 62, 1<<63 - 1, 1 << 63, math.MaxUint64} {
+	for _, n := range []uint64{128<<20 + 1, 1 << 62, 1<<63 - 1, 1 << 63, math.MaxUint64} {
 		refusal((&wire.Subscribe{Filter: "nothing", Credit: n}).AppendTo(nil, 1), wire.CodeCredit)(a)
 		fatal(wire.Credit{Bytes: n}.AppendTo((&wire.Subscribe{Filter: "nothing", Credit: 1}).AppendTo(nil, 1), 1), wire.CodeCredit)(a)
 	}
 	if c := a.connect(); c != nil {
 		defer c.close()
-		c.send((&wire.Subscribe{Filter: "nothing", Credit: 40 << 20}).AppendTo(nil, 1))
+		c.send((&wire.Subscribe{Filter: "nothing", Credit: 80 << 20}).AppendTo(nil, 1))
 		c.answer(wire.OpOK)
-		c.send((&wire.Subscribe{Filter: "nothing", Credit: 40 << 20}).AppendTo(nil, 2)) // the sum of both is above the limit
+		c.send((&wire.Subscribe{Filter: "nothing", Credit: 80 << 20}).AppendTo(nil, 2)) // the sum of both is above the limit
 		c.refused(wire.CodeCredit, false)
 		c.alive()
 	}
