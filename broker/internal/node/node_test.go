@@ -270,7 +270,8 @@ func TestDeleteAndPurge(t *testing.T) {
 	}
 	p.Send((&wire.DeleteStream{Name: "b", Purge: true}).AppendTo(nil, p.Next()))
 	p.Recv(wire.OpOK)
-	StopNode(t, n) // waits for the purge
+	Eventually(t, "the purge ends", func() bool { return len(n.Catalog.State().Purged) == 0 }) // a stop would leave it to the next start
+	StopNode(t, n)
 	if dirs() != 1 {
 		t.Errorf("%d partitions on disk after a purge", dirs())
 	}
