@@ -60,7 +60,7 @@ func (e loopListener) Changed(st *cluster.Stream) {
 // Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens a producer, because
 // OPEN refuses an older map.
 func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State) {
-	var frames [base.Sides][3][]byte // by side and version
+	var frames [base.Sides][newestTopology + 1][]byte // by side and version
 	for side := range base.Sides {
 		for version := range frames[side] {
 			frames[side][version] = e.server.appendTopology(nil, side, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked)

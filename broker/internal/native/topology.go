@@ -74,6 +74,8 @@ func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, st
 	return s.server.appendTopology(b, s.side, s.topologyVersion(), corr, state, streams, looked)
 }
 
+const newestTopology = 3
+
 // topologyVersion is the version of the TOPOLOGY frames that the client gets.
 func (s *session) topologyVersion() uint8 {
 	switch {
@@ -84,7 +86,7 @@ func (s *session) topologyVersion() uint8 {
 	case s.features&wire.FeatureZones == 0:
 		return 2
 	}
-	return 3
+	return newestTopology
 }
 
 func (srv *Server) appendTopology(b []byte, side base.Side, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {

@@ -48,6 +48,25 @@ func TestMorePartitions(t *testing.T) {
 	}
 }
 
+// The pushed topology has the version that the client's features select.
+func TestMorePartitionsInEachTopologyVersion(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	for version, features := range []wire.Features{0, wire.FeatureReplicas, wire.FeatureReplicas | wire.FeatureSkipped, ^wire.Features(0)} {
+		st := Connect(t, n).StreamOf(fmt.Sprint("v", version))
+		p, hello := Dial(t, n), Hello()
+		hello.Features = features &^ wire.FeatureRates
+		p.Send(hello.AppendTo([]byte(wire.Magic), 0))
+		p.Recv(wire.OpWelcome)
+		p.Open(st, wire.Open{})
+		Grow(t, n, st.Name, 2)
+		f := p.Recv(wire.OpTopology)
+		pushed := wire.Topology{Version: f.Version}
+		if err := pushed.Decode(f.Body); err != nil || int(f.Version) != version || len(pushed.Streams[0].Partitions) != 2 {
+			t.Errorf("got %+v and %v, want version %d with 2 partitions", pushed, err, version)
+		}
+	}
+}
+
 // A stream that keeps the newest records of each key could show an old one as the newest, so it keeps its partitions.
 func TestMorePartitionsOfStore(t *testing.T) {
 	n := StartNode(t, t.TempDir())
