@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -330,6 +331,9 @@ func (s *Server) ExitCode() int {
 // Log returns the output of the current process: its beginning and its end.
 func (s *Server) Log() string { return s.current().log.String() }
 
+// bugInLog matches a data race or a recovered panic. The node survives both, so its clients may notice nothing.
+var bugInLog = regexp.MustCompile(`(DATA RACE|panic (while|in) ).*`)
+
 func (s *Server) close() {
 	p := s.current()
 	if p == nil {
@@ -339,8 +343,10 @@ func (s *Server) close() {
 	if err := p.wait(exitTimeout); err != nil {
 		s.t.Error(err)
 	}
-	if bytes.Contains(p.log.bytes(), []byte("DATA RACE")) {
-		s.t.Error("the race detector has found a race in the node")
+	for _, p := range append(s.finished, p) {
+		if line := bugInLog.Find(p.log.bytes()); line != nil {
+			s.t.Errorf("the node has logged: %s", line)
+		}
 	}
 	if !s.t.Failed() {
 		return

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -27,7 +30,13 @@ func Alive(t *testing.T, p *WireClient) {
 // StartNode runs a node on a directory and a free port, and stops it when the test ends. The node treats the process as `tidewire server` does.
 func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Node {
 	t.Helper()
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, OwnsProcess: true, Logger: zaptest.NewLogger(t, zaptest.Level(logLevel))}
+	log := zaptest.NewLogger(t, zaptest.Level(logLevel)).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
+		if strings.HasPrefix(e.Message, "panic ") { // the node recovers and clients retry, so only the log shows it
+			t.Error(e.Message)
+		}
+		return nil
+	}))
+	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, OwnsProcess: true, Logger: log}
 	for _, f := range change {
 		f(&cfg)
 	}

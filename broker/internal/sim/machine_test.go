@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -210,6 +211,7 @@ func (m *machine) loseDisk() {
 }
 
 // logger returns the node log. It has the same level without the flag -log, so that the node does the same.
+// A panic from which the node recovers fails the run.
 func (m *machine) logger(p *process) *zap.Logger {
 	from := zapcore.InvalidLevel
 	if *printLogs != "" {
@@ -220,13 +222,19 @@ func (m *machine) logger(p *process) *zap.Logger {
 		e.AppendString(fmt.Sprintf("%10.4f n%d", t.Sub(m.w.began).Seconds(), m.id))
 	}
 	core := zapcore.NewCore(zapcore.NewConsoleEncoder(cfg), zapcore.AddSync(os.Stdout), zapcore.DebugLevel)
-	return zap.New(logCore{core, func(l zapcore.Level) bool { return l >= from && m.run == p }})
+	return zap.New(logCore{core, func(e zapcore.Entry) bool {
+		if m.run == p && strings.HasPrefix(e.Message, "panic ") {
+			m.w.fail("panic", "node %d: %s", m.id, e.Message)
+			return true
+		}
+		return m.run == p && e.Level >= from
+	}})
 }
 
 // logCore writes the entries that prints accepts, without changing the course of the run.
 type logCore struct {
 	zapcore.Core
-	prints func(zapcore.Level) bool
+	prints func(zapcore.Entry) bool
 }
 
 func (c logCore) With(fields []zapcore.Field) zapcore.Core {
@@ -238,7 +246,7 @@ func (c logCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.
 }
 
 func (c logCore) Write(e zapcore.Entry, fields []zapcore.Field) (err error) {
-	if c.prints(e.Level) {
+	if c.prints(e) {
 		unnoticed(func() { err = c.Core.Write(e, fields) })
 	}
 	return err
