@@ -54,7 +54,11 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 			we.Message = err.Error()
 		}
 	}
-	if !ok {
+	switch {
+	case ok:
+	case errors.Is(err, client.ErrClosed), errors.Is(err, client.ErrDisconnected):
+		we = &wire.Error{Code: wire.CodeShutdown, Message: "this node cannot forward the request to a leader: try again, or connect to another node"}
+	default:
 		we = native(err)
 	}
 	known := map[wire.Code]Error{
