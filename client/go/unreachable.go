@@ -40,7 +40,7 @@ func (c *Client) Unreachable() error {
 	c.mu.Unlock()
 	for _, node := range slices.Sorted(maps.Keys(penalties)) {
 		if p := penalties[node]; p.unreachable != "" && time.Since(p.since) < refusalAge && c.topology.leads(node) {
-			return fmt.Errorf("%w: node %d at %s. It was not found through %s either. If the node runs, give the client "+
+			return fmt.Errorf("%w: node %d (%s). It was not found through %s either. If the node runs, give the client "+
 				"an address of each node, or set advertise-external on each node to an address that the client reaches",
 				ErrUnreachable, node, p.unreachable, strings.Join(c.addresses, ","))
 		}

@@ -107,6 +107,9 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 	if slowest != nil {
 		f.because("The disks do not explain it: a sync takes at most %s.", prose.Span(slowest.Activity.Sync.AsDuration()))
 	}
+	if st.Replicas > 1 {
+		f.because("Each ack also waits for one network round trip between the nodes.")
+	}
 	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.Activity.PublishedBytes))).
 		do("See how the load is spread:", "top", "nodes")
 }
