@@ -92,7 +92,7 @@ func answerWith(answer *hraft.AppendEntriesResponse, err error) awaitAnswer {
 type appendLane interface {
 	// trySend sends req without blocking. It returns nil if it has not sent req.
 	trySend(req *hraft.AppendEntriesRequest) awaitAnswer
-	// send returns when a later append can no longer overtake req.
+	// send returns once req is certain to arrive before any later append.
 	send(ctx context.Context, req *hraft.AppendEntriesRequest) (awaitAnswer, error)
 	// roundTrip returns the delay of the network; 0 if that is unknown.
 	roundTrip() time.Duration

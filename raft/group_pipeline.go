@@ -238,7 +238,7 @@ func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hr
 	return await
 }
 
-// sendLoaded returns when the next append can no longer overtake req.
+// sendLoaded returns once req is certain to arrive before the next append.
 func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
 	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
 		var resp hraft.AppendEntriesResponse

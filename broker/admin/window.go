@@ -33,7 +33,7 @@ type window struct {
 }
 
 // reassureAfter is how long a request may arrive before the node sends something. On a narrow link, the client's
-// keepalive ping waits behind the request.
+// keepalive ping arrives only after the request.
 const reassureAfter = time.Second
 
 // read takes the next bytes of the requests.
