@@ -51,6 +51,8 @@ type Group struct {
 
 	seeding atomic.Pointer[seeding] // nil without a Seed, and after the replica has caught up
 
+	tombstones tombstoneLease
+
 	grace     atomic.Int64 // see Partition.Settle; 0 until it was called
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu

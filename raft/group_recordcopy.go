@@ -39,11 +39,16 @@ func (g *Group) copyRecords(server ServerID, from, to storage.Offset) *recordCop
 	return c
 }
 
+var errCopyPaused = errors.New("the copy has paused for so long that it may miss tombstones")
+
 // each calls add with the entries of each answer. It repeats a failed request as long as retry returns true.
 func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, retry func(error) bool) error {
-	for c.at < c.end {
+	for leased := time.Now(); c.at < c.end; {
+		asked := time.Now()
 		a, err := c.ask(ctx)
 		switch {
+		case time.Since(leased) > copyPatience:
+			return errCopyPaused
 		case err != nil && retry(err) && sleep(ctx, fetchPause):
 			continue
 		case err != nil:
@@ -54,7 +59,7 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 		if err := add(a.Entries); err != nil {
 			return err
 		}
-		c.at = a.Next
+		c.at, leased = a.Next, asked
 	}
 	return nil
 }

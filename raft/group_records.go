@@ -86,6 +86,9 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 
 // serveRecords is recordsHere within the limit for learners.
 func (g *Group) serveRecords(ctx context.Context, r *RecordsRequest, bytes int) (*RecordsResponse, error) {
+	if err := g.tombstones.renew(ctx); err != nil {
+		return nil, err
+	}
 	a, err := g.recordsHere(r, bytes)
 	if err != nil {
 		return nil, err
@@ -171,7 +174,8 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 	}, im.Commit)
 }
 
-// fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term is over.
+// fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term or
+// copyPatience is over.
 func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset) error {
 	reserved, refusals := int64(0), 0
 	add := func(entries []byte) error {
@@ -204,10 +208,15 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 	return err
 }
 
-// sendSnapshot returns the request that installs a snapshot of this leader. It differs if the records before the snapshot can only be read
-// by offset.
-func (g *Group) sendSnapshot(req *hraft.InstallSnapshotRequest) any {
-	if b := g.cfg.Log.Bounds(); b.Settled > b.Start {
+// snapshotRequests returns a function that makes the request for each attempt to install a snapshot of this leader. The
+// request differs if the follower has to fetch records before the snapshot. Its kind and its log start belong to the
+// snapshot, so later retention does not change them.
+func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
+	infos, b := g.cfg.Log.Snapshots(), g.cfg.Log.Bounds()
+	if b.Settled <= b.Start && (len(infos) == 0 || uint64(infos[0].Index) >= req.LastLogIndex) {
+		return func() any { return req }
+	}
+	return func() any {
 		var since int64
 		m, ok := g.cfg.Machine.(recordMachine)
 		if grace := time.Duration(g.grace.Load()); ok && grace > 0 { // otherwise no deletions of keys have been removed
@@ -215,5 +224,4 @@ func (g *Group) sendSnapshot(req *hraft.InstallSnapshotRequest) any {
 		}
 		return &InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}
 	}
-	return req
 }

@@ -258,8 +258,9 @@ func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, re
 	if err != nil {
 		return err
 	}
+	request := t.group.snapshotRequests(req)
 	for { // a newer snapshot would not fit the records that the follower has fetched so far
-		err := t.call(ctx, id, t.group.sendSnapshot(req), resp, bytes.NewReader(snapshot))
+		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
 		if !connectionBroke(err) || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
 			return err
 		}

@@ -103,10 +103,10 @@ func (im *Import) Discard() {
 // records. The entries of the log after the last one that stays are removed first. If the node crashes in between, only they are missing.
 func (im *Import) Commit(s Snapshot) error {
 	l := im.log
+	im.at.offset = max(im.at.offset, im.from)
 	if s.Index <= im.after || s.Index < im.at.index || s.Offset < im.at.offset || len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d", ErrSequence, s.Index, s.Offset, im.at.index, im.at.offset)
 	}
-	im.at.offset = max(im.at.offset, im.from)
 	if err := im.begin(); err != nil {
 		return err
 	}

@@ -165,3 +165,17 @@ func TestOnlySettledLogsHaveTheNewFormat(t *testing.T) {
 		t.Errorf("nothing is settled any more, but the manifest has version %d", m)
 	}
 }
+
+func TestImportRefusesASnapshotBelowThePeersLogStart(t *testing.T) {
+	s, _ := settledLog(t)
+	before := s.log.Bounds()
+	im, err := s.log.Import(0, before.End+20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer im.Discard()
+	err = im.Commit(storage.Snapshot{Index: before.Last + 5, Term: 9, Offset: before.End + 10})
+	if !errors.Is(err, storage.ErrSequence) || s.log.Bounds() != before {
+		t.Errorf("got %v and %+v, want ErrSequence and %+v", err, s.log.Bounds(), before)
+	}
+}

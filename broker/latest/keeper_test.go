@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -272,6 +273,35 @@ func TestDeletionsGo(t *testing.T) {
 	if n := w.keeper.Keys(); n != 1 {
 		t.Errorf("%d keys after a restart", n)
 	}
+}
+
+// A replica that has copied a value must still find its tombstone.
+func TestTombstonesStayDuringACopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, Config{Grace: time.Minute})
+		pass := func(when string, wantKeys int) {
+			t.Helper()
+			for range 3 {
+				for range 20 {
+					w.put(false, "other", fmt.Sprintf("%10000d", 0))
+				}
+				w.now = w.now.Add(time.Hour)
+				synctest.Wait()
+				_, err := w.keeper.Pass()
+				w.must(err)
+			}
+			if n := w.keeper.Keys(); n != wantKeys {
+				t.Fatalf("%d keys %s, want %d", n, when, wantKeys)
+			}
+		}
+		w.put(false, "key", "value")
+		w.put(false, "key", "")
+		_, err := w.part.Group().Serve(t.Context(), &raft.RecordsRequest{From: 0, To: 1}, nil)
+		w.must(err)
+		pass("during the copy", 2)
+		<-time.After(3 * time.Hour)
+		pass("after the copy", 1)
+	})
 }
 
 func FuzzHints(f *testing.F) {

@@ -86,6 +86,11 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err != nil {
 		return done, err
 	}
+	if k.part.KeepsTombstones() {
+		for i, p := range parts {
+			parts[i].live, parts[i].expired = p.live+p.expired, 0
+		}
+	}
 	choose(parts)
 	if err := erase.choose(parts); err != nil {
 		return done, err
@@ -267,6 +272,14 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 	for _, p := range old {
 		segments = append(segments, p.SettledSegment)
 	}
+	drops := false
+	// An erasure or a repair may wait for other replicas, so it leaves tombstones to the next Pass.
+	if erase == nil && lost == nil && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
+		var end func()
+		if end, drops = k.part.BeginTombstoneDrop(); drops {
+			defer end()
+		}
+	}
 	keep := func(o storage.Offset, r *wire.Record) bool {
 		key := digestOf(r.Key, r.Subject)
 		if erase != nil && erase.Match(o, r) {
@@ -284,7 +297,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 			refused = append(refused, deletion{key, o})
 			return false
 		case expires:
-			if before != nil && !before[key] {
+			if drops && before != nil && !before[key] {
 				gone = append(gone, deletion{key, o})
 				return false
 			}

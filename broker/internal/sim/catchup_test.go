@@ -170,6 +170,47 @@ func TestErasureDuringAnInterruptedCopy(t *testing.T) {
 	w.ok(w.erased("a secret of Ann"), "erase")
 }
 
+// While the new replica is down, the leader keeps offering the same snapshot, and its log start moves.
+func TestRetentionDuringAnInterruptedCopy(t *testing.T) {
+	for _, pastSnapshot := range []bool{false, true} {
+		t.Run(fmt.Sprint("pastSnapshot=", pastSnapshot), func(t *testing.T) {
+			w, learner := copyCase{records: 50, size: 40 << 10, compacted: true, link: 200 << 10}.prepare(t)
+			c, leader := w.connect(), w.leader("a").replicaOfA().Raft
+			fill := func() {
+				for range 30 { // more than a segment, so there is a newer snapshot
+					must(c.Publish(w.ctx, sized(200<<10)))
+				}
+			}
+			fill()
+			w.ok(w.machines[0].setReplicas("a", 3), "update")
+			time.Sleep(10 * time.Second)
+			if !learner.replicaOfA().Raft.Importing() {
+				t.Fatal("no copy is running")
+			}
+			learner.kill()
+			start := leader.Log().Bounds().Settled
+			if pastSnapshot {
+				fill()
+				w.compactAll(c)
+				start = leader.Log().Bounds().End - 5
+			}
+			w.ok(leader.DeleteBelow(start), "delete")
+			time.Sleep(5 * time.Second)
+			learner.setRoutes(LAN)
+			learner.start()
+			w.await("copy", patience, func() error {
+				if _, voters := leader.Group().Quorum(); voters < 3 {
+					return errors.New("the new replica has no vote")
+				}
+				return nil
+			})
+			if got := learner.replicaOfA().Raft.Log().Bounds(); got.Start > start {
+				t.Errorf("the new replica has %+v, want the records from offset %d", got, start)
+			}
+		})
+	}
+}
+
 // The good copy needs 50 s.
 func TestRepairThroughANarrowLink(t *testing.T) {
 	w := newCopyCluster(t, 0, &adminv1.Stream{})

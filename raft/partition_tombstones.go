@@ -1,0 +1,51 @@
+package raft
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// A replica that copies records by offset gets a value long before the tombstone that deletes it. If the source dropped
+// the tombstone in between, the key would come back in the copy. So each request for records gives a lease, during which
+// the source keeps its tombstones. A copy that pauses for longer starts again.
+
+const (
+	// copyPatience is the longest time from a request of a copy to the answer to its next request.
+	copyPatience = time.Hour
+	// copyLease has a margin for clocks that run at different speeds.
+	copyLease = copyPatience + time.Minute
+)
+
+// tombstoneLease keeps copies and the dropping of tombstones apart. Each side sets its field before it reads the other.
+type tombstoneLease struct {
+	renewed  atomic.Pointer[time.Time]
+	dropping atomic.Bool
+}
+
+// renew extends the lease, and waits for a rewrite that is already dropping tombstones.
+func (l *tombstoneLease) renew(ctx context.Context) error {
+	for l.renewed.Store(new(time.Now())); l.dropping.Load(); {
+		if !sleep(ctx, fetchPause) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// KeepsTombstones reports whether another replica may be copying the records of this one.
+func (p *Partition) KeepsTombstones() bool {
+	renewed := p.group.tombstones.renewed.Load()
+	return renewed != nil && time.Since(*renewed) < copyLease
+}
+
+// BeginTombstoneDrop reports whether a Rewrite may drop tombstones. If so, copies wait until the caller calls end, so it
+// must not wait for another replica. There is one caller at a time.
+func (p *Partition) BeginTombstoneDrop() (end func(), ok bool) {
+	dropping := &p.group.tombstones.dropping
+	if dropping.Store(true); p.KeepsTombstones() {
+		dropping.Store(false)
+		return nil, false
+	}
+	return func() { dropping.Store(false) }, true
+}
