@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +33,8 @@ func TestALaneKeepsTheOrder(t *testing.T) {
 	a.Connect("2.1")
 	eventually(t, "a lane", func() bool { return a.lane(1, "2.1") != nil })
 	_, release := node.fs.holdSync()
+	release = sync.OnceFunc(release)
+	defer release()
 	lane, sizes := a.lane(1, "2.1"), []int{1, 0, bulkBytes, bulkBytes, bulkBytes, bulkBytes, bulkBytes, bulkBytes, 0, 4 * bulkBytes}
 	var answers []awaitAnswer
 	for i := range 10 * len(sizes) {

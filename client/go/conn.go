@@ -91,8 +91,9 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	cn.out.init(nc)
 	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
 	cn.began = time.Now()
-	err = cn.handshake()
-	cn.shortest.Store(int64(time.Since(cn.began)))
+	if err = cn.handshake(); cn.welcome.Features&wire.FeatureLinks != 0 {
+		cn.shortest.Store(int64(time.Since(cn.began)))
+	}
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
