@@ -27,6 +27,12 @@ var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 
 func (p *Partition) behind() bool { return p.High() < p.overdue.Load() && !p.Raft.IsLeader() }
 
+// follows reports whether this replica knows that another one leads.
+func (p *Partition) follows() bool {
+	leader := p.Raft.Group().Leader()
+	return leader != "" && leader != p.replicas.Self
+}
+
 // Stale reports whether readers should not wait for records here, because the replica is cut off or behind.
 func (p *Partition) Stale() bool { return p.CutOff() || p.behind() }
 
@@ -40,7 +46,7 @@ func (rs *Replicas) WatchLag() {
 			if !p.behind() && !p.Traffic.readWithin(readRecently) {
 				continue
 			}
-			if g := p.Raft.Group(); g.Leader() == "" || g.Leader() == rs.Self || g.FollowerRests() {
+			if g := p.Raft.Group(); !p.follows() || g.FollowerRests() {
 				p.overdue.Store(0)
 			} else {
 				byLeader[g.Leader()] = append(byLeader[g.Leader()], p)

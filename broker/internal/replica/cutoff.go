@@ -120,11 +120,12 @@ func (rs *Replicas) tellCutOff(is bool) {
 }
 
 // OutOfDate reports whether the node may have missed any change of the streams or their partitions, because it is cut off or behind.
+// A follower that knows its leader names none if it has not caught up in time.
 func (rs *Replicas) OutOfDate(streams []wire.StreamInfo) bool {
 	all := rs.Partitions.All()
 	for i := range streams {
-		for number := range streams[i].Partitions {
-			if p := all[Key{streams[i].ID, uint32(number)}]; p != nil && p.Stale() {
+		for number, info := range streams[i].Partitions {
+			if p := all[Key{streams[i].ID, uint32(number)}]; p != nil && (p.Stale() || info.Leader == 0 && p.follows()) {
 				return true
 			}
 		}

@@ -14,6 +14,7 @@ import (
 
 // A follower with a full disk refuses records, so it never reaches the entries after them that would free its disk. It
 // asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it has.
+// A follower that lags does the same, so that its readers get no erased records.
 
 // catchUpTime is how long a full follower may need to reach an erasure although it has room for the remaining records.
 // After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
@@ -34,12 +35,46 @@ func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, erro
 	return deletions{Start: p.Raft.LocalStart(), Erasures: p.Erasures.All()}, nil
 }
 
-// FollowDeletions applies the leader's deletions to this replica, if it cannot get them through its log.
+// FollowDeletions applies the leader's deletions to this replica, if it cannot get them through its log in time.
 func (p *Partition) FollowDeletions(ctx context.Context) {
-	rs := p.replicas
-	if !p.Raft.Group().RefusesRecords() && !p.Erasures.hasEarly() {
-		return
+	if p.Raft.Group().RefusesRecords() || p.behind() || p.Erasures.hasEarly() {
+		p.askDeletions(ctx)
 	}
+}
+
+// lateAfter is how long a follower waits for entries before it asks for deletions. AwaitFollowers waits longer.
+const lateAfter = peer.StatusTime / 4
+
+// confirmOrFollow reports whether this replica has applied all that was acked before the call. If that fails or takes
+// long, it applies at least the deletions.
+func (p *Partition) confirmOrFollow(ctx context.Context) bool {
+	late := time.AfterFunc(lateAfter, func() {
+		if rs := p.replicas; !p.Raft.IsLeader() {
+			rs.Requests.Go(func() { p.askDeletions(rs.Ctx) })
+		}
+	})
+	confirmed := !p.behind() && p.Raft.Group().Confirm(ctx) == nil
+	if late.Stop() && !confirmed {
+		p.FollowDeletions(ctx)
+	}
+	return confirmed
+}
+
+// expectErasure runs confirmOrFollow in the background. A follower that was away has missed AwaitFollowers.
+func (p *Partition) expectErasure() {
+	if rs := p.replicas; !p.Raft.IsLeader() && p.Erasures.expecting.CompareAndSwap(false, true) {
+		rs.Requests.Go(func() {
+			defer p.Erasures.expecting.Store(false)
+			ctx, cancel := context.WithTimeout(rs.Ctx, ConfirmTime)
+			defer cancel()
+			p.confirmOrFollow(ctx)
+			<-ctx.Done() // the leader asks much more often
+		})
+	}
+}
+
+func (p *Partition) askDeletions(ctx context.Context) {
+	rs := p.replicas
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	var d deletions
@@ -50,7 +85,7 @@ func (p *Partition) FollowDeletions(ctx context.Context) {
 		err = p.Raft.FollowLogStart(d.Start, leader)
 	}
 	if err != nil {
-		rs.Log.Debug("a full replica learns of deletions later", zap.Stringer("partition", p), zap.Error(err))
+		rs.Log.Debug("a replica learns of deletions later", zap.Stringer("partition", p), zap.Error(err))
 	}
 }
 

@@ -78,6 +78,7 @@ type Erasures struct {
 	changes atomic.Uint64
 
 	unfinished atomic.Bool // hidden is not empty; end may still be 0
+	expecting  atomic.Bool // expectErasure runs
 
 	mu       sync.Mutex
 	state    erase.State
@@ -236,6 +237,7 @@ func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgre
 	if p == nil { // its files may be here nevertheless
 		return ErasureProgress{Why: "the replica is starting, or has moved and is not removed yet"}, nil
 	}
+	p.expectErasure()
 	return rs.ErasuresHere(p), nil
 }
 
@@ -247,7 +249,7 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	defer e.mu.Unlock()
 	filled := p.Raft.Restored() + e.refills.Load()
 	r := ErasureProgress{Run: e.run + filled, Why: e.why}
-	if r.Why == "" && len(e.early) > 0 && time.Since(e.earlyAt) > catchUpTime {
+	if r.Why == "" && len(e.early) > 0 && time.Since(e.earlyAt) > catchUpTime && p.Raft.Group().RefusesRecords() {
 		r.Why = "its disk is full: it erases the records that it has, and confirms that when it has caught up"
 	}
 	if e.sweep != nil {

@@ -55,10 +55,7 @@ func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []Stat
 	all.SetLimit(confirmParallel)
 	for i, p := range parts {
 		all.Go(func() error {
-			confirmed := !confirm || !p.behind() && p.Raft.Group().Confirm(ctx) == nil
-			if !confirmed {
-				p.FollowDeletions(ctx) // the leader may be waiting to answer an erasure (AwaitFollowers)
-			}
+			confirmed := !confirm || p.confirmOrFollow(ctx) // the leader may be waiting to answer an erasure (AwaitFollowers)
 			if states[i] = p.State(); !confirmed {
 				states[i].Leader = ""
 			}

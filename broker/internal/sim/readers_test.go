@@ -169,3 +169,44 @@ func TestCanStopCountsLagInTime(t *testing.T) {
 		t.Error("the leader cannot stop after the follower has caught up")
 	}
 }
+
+// The entry of an erasure waits for minutes, because a large record fills the follower's link.
+func TestErasureAtAFollowerThatLags(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		t.Run(fmt.Sprint("away=", away), func(t *testing.T) {
+			w, leader, follower := newZones(t)
+			c := w.connect()
+			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("ann"), Value: []byte("a secret of Ann")}))
+			must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte("other")}))
+			time.Sleep(time.Second)
+			w.narrowTo(follower, 8<<10)
+			must(c.Publish(w.ctx, sized(800<<10)))
+			if away {
+				follower.isolate()
+				time.Sleep(5 * time.Second)
+			}
+			w.ok(w.admin(leader, func(ctx context.Context, c *grpc.ClientConn) error {
+				return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+					Name: "a", Key: []byte("ann"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}}))
+			}), "erase")
+			if away {
+				w.net.Heal()
+				w.narrowTo(follower, 8<<10)
+				time.Sleep(15 * time.Second)
+			}
+
+			there := must(client.Connect(w.ctx, follower.address(), client.WithDialer(w.newHost().DialContext), client.WithLocalReads()))
+			defer there.Close()
+			if high := follower.replicaOfA().High(); high != 2 {
+				t.Fatalf("the follower has %d records, want it to lag with 2", high)
+			}
+			if got := must(there.Fetch(w.ctx, "a", 0)).Records; len(got) == 0 || got[0].Offset != 1 {
+				t.Errorf("got %d records, want those from offset 1", len(got))
+			}
+			if p := must(there.Stream(w.ctx, "a")).Partitions[0]; p.Leader == 0 || p.HighWatermark != 3 {
+				t.Errorf("got %+v, want a leader and 3 records", p)
+			}
+			w.await("erase", 10*time.Minute, func() error { return w.erased("a secret of Ann") })
+		})
+	}
+}
