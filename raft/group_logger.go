@@ -51,13 +51,14 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 }
 
 // expected reports whether the message does not concern this replica:
-// there is nothing new for a snapshot, a replica catches up, or the problem is another server.
+// a snapshot has nothing new or meets a leadership transfer, a replica catches up, or the problem is another server.
 func expected(args []any) bool {
 	for _, a := range args {
 		if a == "peer" || a == "target" {
 			return true
 		}
-		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound)) {
+		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound) ||
+			errors.Is(err, hraft.ErrLeadershipTransferInProgress)) {
 			return true
 		}
 	}

@@ -86,10 +86,12 @@ func TestLoadBalancer(t *testing.T) {
 	if !strings.Contains(said, ":7420: no answer") || !strings.Contains(said, "advertise-external") {
 		t.Errorf("with the port of only one node: %s", said)
 	}
-	show := command(host+":7001", "stream show wide")
-	show.Args = slices.Concat([]string{"sh", "-c", `"$@" 2>&1`, "sh"}, show.Args)
-	if said := show.Run(t); !strings.Contains(said, "cannot reach a leader") {
-		t.Errorf("stream show with the port of only one node: %s", said)
+	for _, line := range []string{"stream show wide", "stream ls"} {
+		show := command(host+":7001", line)
+		show.Args = slices.Concat([]string{"sh", "-c", `"$@" 2>&1`, "sh"}, show.Args)
+		if said := show.Run(t); !strings.Contains(said, "cannot reach a leader") {
+			t.Errorf("%s with the port of only one node: %s", line, said)
+		}
 	}
 
 	repository := t.TempDir()

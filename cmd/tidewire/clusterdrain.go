@@ -28,9 +28,13 @@ func (cn *connection) node(c *cobra.Command, s string) (uint64, error) {
 		return 0, err
 	}
 	var found []uint64
+	names := func(address string) bool {
+		host, _, _ := net.SplitHostPort(address)
+		first, _, _ := strings.Cut(host, ".")
+		return s == address || s == host || s == first
+	}
 	for _, n := range now.Nodes {
-		host, _, _ := net.SplitHostPort(n.Address)
-		if first, _, _ := strings.Cut(host, "."); s == n.Address || s == host || s == first {
+		if names(n.Address) || names(n.External) {
 			found = append(found, n.ID)
 		}
 	}

@@ -202,6 +202,7 @@ func (a *app) streamLsCommand() *cobra.Command {
 				if err != nil {
 					return &problem.Error{ID: explain.StreamRequest, What: "cannot list the streams", Err: err}
 				}
+				a.warnUnreachable(cl)
 				return a.printStreams(c.Context(), cn, v, streams, names)
 			})
 		},

@@ -40,9 +40,7 @@ replica "lacks" the records that the leader has and the replica has not stored y
 				if err != nil {
 					return cn.noStream(c.Context(), "cannot show stream "+args[0], args[0], err)
 				}
-				if err := cl.Unreachable(); err != nil {
-					fmt.Fprintf(a.err, "warning: %v\n", err)
-				}
+				a.warnUnreachable(cl)
 				j := toJSON(&st)
 				cn.addDetails(c.Context(), &j)
 				if st.Replicas > 1 {

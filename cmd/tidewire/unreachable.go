@@ -3,7 +3,16 @@ package main
 import (
 	"fmt"
 	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
 )
+
+// warnUnreachable says why the figures of some partitions are missing, if the client cannot reach their leader.
+func (a *app) warnUnreachable(cl *client.Client) {
+	if err := cl.Unreachable(); err != nil {
+		fmt.Fprintln(a.err, "warning:", err)
+	}
+}
 
 // watchLeaders tells the user while a leader stays out of reach. A reader continues without its partitions meanwhile.
 // unreachable is that method of the reader's client.

@@ -70,6 +70,7 @@ use() { # use HOST ADDRESS: write to partitions at all leaders, and read the rec
 use_and_stop() {
 	use inside tidewire.shop.svc:7420
 	use outside n0.example.org:7430
+	on inside tidewire cluster can-stop n1.example.org --wait 20s --server tidewire.shop.svc >/dev/null
 	on outside bash -c 'until head -n 1 </dev/tcp/n0.example.org/4230 | grep -q n2.example.org:4230; do sleep 0.1; done'
 	kill $(jobs -p)
 	wait

@@ -33,8 +33,9 @@ var connectionEntries = []Entry{
 			"The reason can also be a packet filter that drops packets, or a server of another protocol that waits for more input.",
 		"Check that the node is running and not overloaded. Its log says more. A longer --timeout waits longer."},
 	{NotTidewire, "not a Tidewire node",
-		"Another server listens on that port, such as an HTTP, SSH or database server. It does not answer in the Tidewire protocol.",
-		"Check the port. A node listens on 7420, unless --listen names another."},
+		"Another server listens on that port, such as an HTTP, SSH or database server. It does not answer in the Tidewire protocol. " +
+			"A load balancer or a port-forward that reaches no node looks the same.",
+		"Check the port. A node listens on 7420, unless --listen names another. Behind a proxy, check that a node is ready."},
 	{TLSOnPlain, "the port requires TLS",
 		"The port requires TLS, and this program connected without it.",
 		"Give the directory with your certificates with --certs or TIDEWIRE_CERTS, or a token with --token-file or TIDEWIRE_TOKEN. " +

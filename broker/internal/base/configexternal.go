@@ -43,7 +43,7 @@ func (c *Config) validateExternal(bad func(field, format string, args ...any)) {
 		case e.advertise == "":
 			bad(e.field+"Address", "outside clients need an address for this node: also set %sadvertise-external", e.key)
 		case !dialable(e.advertise):
-			bad(e.field+"Advertise", "clients cannot connect to %q: give one host:port, such as node1.example.org:7430", e.advertise)
+			bad(e.field+"Advertise", "clients cannot connect to %q: give one host:port, such as node1.example.org:7430 or [2001:db8::1]:7430", e.advertise)
 		case port == 0:
 			bad(e.field+"Address", "%q needs a port from 1 to 65535", e.listen)
 		case taken[port] != "":

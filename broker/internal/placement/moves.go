@@ -180,7 +180,7 @@ func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, o
 		m.WaitsFor = err.Error()
 	}
 	if on.Leader() == "" {
-		m.WaitsFor = "the partition has no leader: start the nodes that do not answer"
+		m.WaitsFor = "the partition has no leader: if that lasts, start the nodes that do not answer"
 	}
 	return m
 }
