@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -24,6 +25,7 @@ const catchUpTime = 2*partitionCommit + 10*time.Second
 type deletions struct {
 	Start    storage.Offset  `json:"start"`
 	Erasures []erase.Erasure `json:"erasures,omitempty"`
+	Removed  offsets.Set     `json:"removed,omitempty"` // these wait for an erasure
 }
 
 // answerDeletions answers AskDeletions.
@@ -32,45 +34,50 @@ func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, erro
 	if err != nil {
 		return deletions{}, err
 	}
-	return deletions{Start: p.Raft.LocalStart(), Erasures: p.Erasures.All()}, nil
+	d, e := deletions{Start: p.Raft.LocalStart()}, &p.Erasures
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	d.Erasures = e.state.Erasures()
+	d.Removed, _ = e.state.Removed()
+	return d, nil
 }
 
-// FollowDeletions applies the leader's deletions to this replica, if it cannot get them through its log in time.
+// FollowDeletions applies the leader's deletions to this replica, if it cannot get them through its log in time. It waits
+// for that only with a full disk: a node that lags may have a slow link, and hundreds of such replicas.
 func (p *Partition) FollowDeletions(ctx context.Context) {
-	if p.Raft.Group().RefusesRecords() || p.behind() || p.Erasures.hasEarly() {
+	if p.Raft.Group().RefusesRecords() {
 		p.askDeletions(ctx)
+	} else if p.behind() || p.Erasures.hasEarly() {
+		p.inBackground(p.askDeletions)
+	}
+}
+
+// inBackground starts follow, unless such a function has started within ConfirmTime.
+func (p *Partition) inBackground(follow func(context.Context)) {
+	if rs := p.replicas; p.Erasures.following.CompareAndSwap(false, true) {
+		rs.Requests.Go(func() {
+			defer p.Erasures.following.Store(false)
+			ctx, cancel := context.WithTimeout(rs.Ctx, ConfirmTime)
+			defer cancel()
+			follow(ctx)
+			<-ctx.Done()
+		})
 	}
 }
 
 // lateAfter is how long a follower waits for entries before it asks for deletions. AwaitFollowers waits longer.
 const lateAfter = peer.StatusTime / 4
 
-// confirmOrFollow reports whether this replica has applied all that was acked before the call. If that fails or takes
-// long, it applies at least the deletions.
-func (p *Partition) confirmOrFollow(ctx context.Context) bool {
-	late := time.AfterFunc(lateAfter, func() {
-		if rs := p.replicas; !p.Raft.IsLeader() {
-			rs.Requests.Go(func() { p.askDeletions(rs.Ctx) })
-		}
-	})
-	confirmed := !p.behind() && p.Raft.Group().Confirm(ctx) == nil
-	if late.Stop() && !confirmed {
-		p.FollowDeletions(ctx)
+// expectDeletions reports whether this replica applies all that was acked before the call within lateAfter. If not, it
+// asks for the leader's deletions.
+func (p *Partition) expectDeletions(ctx context.Context) bool {
+	soon, cancel := context.WithTimeout(ctx, lateAfter)
+	defer cancel()
+	if p.confirmed(soon) {
+		return true
 	}
-	return confirmed
-}
-
-// expectErasure runs confirmOrFollow in the background. A follower that was away has missed AwaitFollowers.
-func (p *Partition) expectErasure() {
-	if rs := p.replicas; !p.Raft.IsLeader() && p.Erasures.expecting.CompareAndSwap(false, true) {
-		rs.Requests.Go(func() {
-			defer p.Erasures.expecting.Store(false)
-			ctx, cancel := context.WithTimeout(rs.Ctx, ConfirmTime)
-			defer cancel()
-			p.confirmOrFollow(ctx)
-			<-ctx.Done() // the leader asks much more often
-		})
-	}
+	p.askDeletions(ctx)
+	return false
 }
 
 func (p *Partition) askDeletions(ctx context.Context) {
@@ -78,10 +85,11 @@ func (p *Partition) askDeletions(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	var d deletions
+	number := p.Erasures.asked.Add(1)
 	leader, _ := p.Raft.Leader()
 	err := rs.peers.Ask(ctx, leader, peer.AskDeletions, Key{p.Stream().ID, p.Number}, &d)
 	if err == nil {
-		p.Erasures.setEarly(d.Erasures)
+		p.Erasures.setEarly(number, &d)
 		err = p.Raft.FollowLogStart(d.Start, leader)
 	}
 	if err != nil {
@@ -92,15 +100,21 @@ func (p *Partition) askDeletions(ctx context.Context) {
 func (e *Erasures) hasEarly() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return len(e.early) > 0
+	return len(e.early)+len(e.earlyRemoved) > 0
 }
 
-// setEarly takes over the leader's erasures that this replica has not applied yet.
-func (e *Erasures) setEarly(all []erase.Erasure) {
+// setEarly takes over the leader's erasures and removals that this replica has not applied yet. It ignores an answer if a
+// later question has one already.
+func (e *Erasures) setEarly(number uint64, d *deletions) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	early := slices.DeleteFunc(all, e.appliedLocked)
+	if number < e.answered {
+		return
+	}
+	e.answered, e.earlyRemoved = number, d.Removed
+	early := slices.DeleteFunc(d.Erasures, e.appliedLocked)
 	if slices.EqualFunc(early, e.early, sameErasure) {
+		e.publishLocked()
 		return
 	}
 	e.early, e.earlyAt = early, time.Now()
@@ -113,6 +127,8 @@ func (e *Erasures) setEarly(all []erase.Erasure) {
 // endEarlyLocked forgets the early erasures that this replica has applied. The entries before them may have brought more
 // of their records, so the replica sweeps again.
 func (e *Erasures) endEarlyLocked() {
+	removed, _ := e.state.Removed()
+	e.earlyRemoved = e.earlyRemoved.Without(removed)
 	before := len(e.early)
 	if e.early = slices.DeleteFunc(e.early, e.appliedLocked); len(e.early) < before {
 		e.refills.Add(1)

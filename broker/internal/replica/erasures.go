@@ -77,12 +77,13 @@ type Erasures struct {
 	end     atomic.Uint64 // no record from this offset on is erased or removed, and still on a disk
 	changes atomic.Uint64
 
-	unfinished atomic.Bool // hidden is not empty; end may still be 0
-	expecting  atomic.Bool // expectErasure runs
+	unfinished atomic.Bool   // hidden is not empty; end may still be 0
+	following  atomic.Bool   // see inBackground
+	asked      atomic.Uint64 // numbers the questions for deletions
 
 	mu       sync.Mutex
 	state    erase.State
-	hidden   []erase.Erasure                 // state.Hidden and early
+	hidden   []erase.Erasure                 // state.Hidden, early and earlyRemoved
 	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
 	earlyAt  time.Time                       // when the leader last changed early
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
@@ -90,6 +91,9 @@ type Erasures struct {
 	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
 	why      string                          // why the others are not gone; empty: nobody knows yet
 	sweep    *erase.Sweep                    // the present one, or nil
+
+	earlyRemoved offsets.Set // as early, for removed records; guarded by mu
+	answered     uint64      // the question from which both come
 
 	waiting time.Time // since when removed records wait for an erasure; only CollectRemoved uses it
 
@@ -128,6 +132,9 @@ func (e *Erasures) publishLocked() {
 	var end storage.Offset
 	e.endEarlyLocked()
 	e.hidden = append(slices.Clip(e.state.Hidden()), e.early...)
+	if len(e.earlyRemoved) > 0 {
+		e.hidden = append(e.hidden, erase.Erasure{Offsets: e.earlyRemoved, Below: storage.Offset(e.earlyRemoved.End())})
+	}
 	e.unfinished.Store(len(e.hidden) > 0)
 	for _, one := range e.hidden {
 		end = max(end, one.Below)
@@ -237,7 +244,9 @@ func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgre
 	if p == nil { // its files may be here nevertheless
 		return ErasureProgress{Why: "the replica is starting, or has moved and is not removed yet"}, nil
 	}
-	p.expectErasure()
+	if !p.Raft.IsLeader() { // if it was away, it has missed AwaitFollowers
+		p.inBackground(func(ctx context.Context) { p.expectDeletions(ctx) })
+	}
 	return rs.ErasuresHere(p), nil
 }
 

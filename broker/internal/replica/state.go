@@ -19,6 +19,7 @@ import (
 type replicasRequest struct {
 	Groups  []uint64 `json:"groups"`
 	Confirm bool     `json:"confirm,omitempty"` // the replicas first apply all that was acknowledged before
+	Deleted bool     `json:"deleted,omitempty"` // with Confirm: that may include deletions, which must not wait
 }
 
 // State is the state of one replica of a partition.
@@ -46,8 +47,8 @@ type State struct {
 // ConfirmTime bounds the wait for a leader's confirmation. An election takes less.
 const ConfirmTime = 4 * time.Second
 
-// replicaStates describes replicas of this node. With confirm they first apply all that was acknowledged before the call.
-func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []State {
+// replicaStates describes replicas of this node.
+func replicaStates(ctx context.Context, parts []*Partition, r replicasRequest) []State {
 	ctx, cancel := context.WithTimeout(ctx, ConfirmTime)
 	defer cancel()
 	states := make([]State, len(parts))
@@ -55,7 +56,7 @@ func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []Stat
 	all.SetLimit(confirmParallel)
 	for i, p := range parts {
 		all.Go(func() error {
-			confirmed := !confirm || p.confirmOrFollow(ctx) // the leader may be waiting to answer an erasure (AwaitFollowers)
+			confirmed := !r.Confirm || r.Deleted && p.expectDeletions(ctx) || p.confirmed(ctx)
 			if states[i] = p.State(); !confirmed {
 				states[i].Leader = ""
 			}
@@ -64,6 +65,11 @@ func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []Stat
 	}
 	_ = all.Wait()
 	return states
+}
+
+// confirmed reports whether this replica has applied all that was acked before the call.
+func (p *Partition) confirmed(ctx context.Context) bool {
+	return !p.behind() && p.Raft.Group().Confirm(ctx) == nil
 }
 
 func (p *Partition) State() State {
@@ -104,7 +110,7 @@ func (p *Partition) Confirm(ctx context.Context) error {
 // AwaitFollowers waits until the other replicas of partitions that this node leads have applied what is committed. It gives up on those that do not
 // answer within peer.StatusTime.
 func (rs *Replicas) AwaitFollowers(ctx context.Context, parts []*Partition) {
-	request := replicasRequest{Confirm: true}
+	request := replicasRequest{Confirm: true, Deleted: true}
 	var servers []raft.ServerID
 	for _, p := range parts {
 		request.Groups, servers = append(request.Groups, p.Group), append(servers, rs.otherMembers(p)...)
@@ -127,7 +133,7 @@ func (rs *Replicas) answerReplicas(ctx context.Context, r replicasRequest) ([]St
 			parts = append(parts, p)
 		}
 	}
-	return replicaStates(ctx, parts, r.Confirm), nil
+	return replicaStates(ctx, parts, r), nil
 }
 
 // AwaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the client's first requests

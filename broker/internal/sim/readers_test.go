@@ -210,3 +210,20 @@ func TestErasureAtAFollowerThatLags(t *testing.T) {
 		})
 	}
 }
+
+func TestNATSDeleteAtAFollowerThatLags(t *testing.T) {
+	w, leader, follower := newZones(t)
+	c := w.connect()
+	for _, value := range []string{"to be deleted", "other"} {
+		must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte(value)}))
+	}
+	stream := must(w.connectNATS(leader.ip.String()+natsPort).Stream(w.ctx, "a"))
+	time.Sleep(time.Second)
+	w.narrowTo(follower, 8<<10)
+	must(c.Publish(w.ctx, sized(200<<10)))
+	w.ok(stream.DeleteMsg(w.ctx, 1), "delete")
+	if got := must(w.connect(client.WithZone(follower.zone())).Fetch(w.ctx, "a", 0)).Records; len(got) != 1 || got[0].Offset != 1 {
+		t.Errorf("got %d records, want only that at offset 1", len(got))
+	}
+	w.await("erase", 10*time.Minute, func() error { return w.erased("to be deleted") })
+}
