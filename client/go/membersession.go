@@ -168,7 +168,8 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 
 // creditLocked counts bytes as processed. When half of what the node may send is processed, it gives the node new credit, and more than before.
 func (s *memberSession) creditLocked(size int64) {
-	if m := s.p.m; s.live && s.granted >= s.most && s.gauge.Limits(size, s.granted, s.cn.roundTrip()) && s.cn.widen(s.granted, len(m.parts), m.room) {
+	if m := s.p.m; s.live && s.granted >= s.most && s.gauge.Limits(size, s.granted, s.cn.roundTrip()) &&
+		s.cn.widen(s.granted, 2*s.granted*int64(len(m.parts)), m.room) {
 		s.uncredited += s.granted
 		s.granted *= 2
 	}

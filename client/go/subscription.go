@@ -505,10 +505,8 @@ func (s *Subscription) consumed(it item) {
 		return
 	}
 	sub.uncredited += it.size
-	if more := sub.granted; sub.gauge.Limits(it.size, more, sub.cn.roundTrip()) && sub.cn.widen(more, 1+len(s.extra), s.room) {
-		sub.granted += more
-		sub.reserved += more
-		sub.uncredited += more
+	if sub.gauge.Limits(it.size, sub.granted, sub.cn.roundTrip()) {
+		sub.widenLocked()
 	}
 	if sub.uncredited*2 < sub.granted {
 		s.mu.Unlock()

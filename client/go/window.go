@@ -17,15 +17,23 @@ func roomFor(ctx context.Context, fixed bool) link.Room {
 	return func(int64) bool { return true }
 }
 
-// widen reserves the credit to double a reader's share of its window, and reports whether there was room. The reader
-// has so many shares.
-func (cn *conn) widen(share int64, shares int, room link.Room) bool {
+// widen reserves more credit for a reader whose window grows to a size, and reports whether there was room.
+func (cn *conn) widen(more, window int64, room link.Room) bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	window := 2 * share * int64(shares)
-	if room == nil || window > link.MaxWindow || uint64(cn.credit+share+spareCredit) > cn.welcome.CreditLimit || !room(window) {
+	if room == nil || window > link.MaxWindow || uint64(cn.credit+more+spareCredit) > cn.welcome.CreditLimit || !room(window) {
 		return false
 	}
-	cn.credit += share
+	cn.credit += more
 	return true
+}
+
+// widenLocked doubles the session's share of the window, if there is room. A share that was cut has kept its reservation.
+func (b *readSession) widenLocked() {
+	more := max(0, 2*b.granted-b.reserved)
+	if b.cn.widen(more, 2*b.granted*int64(1+len(b.s.extra)), b.s.room) {
+		b.reserved += more
+		b.uncredited += b.granted
+		b.granted *= 2
+	}
 }
