@@ -42,7 +42,7 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level == hclog.Off {
 		return
 	}
-	if expected(args) {
+	if expected(args) || msg == "failed to take snapshot" { // takeSnapshot warns of that
 		level = hclog.Debug
 	}
 	if entry := l.z.Check(zapLevel(level), msg); entry != nil {
@@ -51,14 +51,13 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 }
 
 // expected reports whether the message does not concern this replica:
-// a snapshot has nothing new or meets a leadership transfer, a replica catches up, or the problem is another server.
+// there is nothing new for a snapshot, a replica catches up, or the problem is another server.
 func expected(args []any) bool {
 	for _, a := range args {
 		if a == "peer" || a == "target" {
 			return true
 		}
-		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound) ||
-			errors.Is(err, hraft.ErrLeadershipTransferInProgress)) {
+		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound)) {
 			return true
 		}
 	}
