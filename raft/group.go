@@ -119,6 +119,9 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !empty && !cfg.noPeers() { // it may have given a lease before the restart
+		g.tombstones.renewed.Store(new(g.began))
+	}
 	isNew := empty && !cfg.Join
 	if isNew {
 		if err := g.bootstrap(); err != nil {

@@ -26,6 +26,23 @@ func TestACopyWaitsWhileTombstonesAreDropped(t *testing.T) {
 	})
 }
 
+// The copy resumes at the restarted source, unless its replica has heard of the next term by then.
+func TestTombstonesStayAfterTheSourceRestarts(t *testing.T) {
+	c := newTrio(t, lasting)
+	source := c.leader()
+	if source.KeepsTombstones() {
+		t.Fatal("the tombstones stay without a copy")
+	}
+	_, err := source.Group().Serve(t.Context(), &RecordsRequest{}, nil)
+	must(t, err)
+	source.Close()
+	source.node.close()
+	source.node.open()
+	if _, ok := c.start(source.id(), source.node).BeginTombstoneDrop(); ok {
+		t.Error("the restart has ended the lease")
+	}
+}
+
 // slowSource answers each request for records with one offset, after a delay.
 type slowSource struct {
 	NoPeers
