@@ -53,7 +53,7 @@ type Group struct {
 
 	tombstones tombstoneLease
 
-	grace     atomic.Int64 // see Partition.Settle; 0 until it was called
+	grace     atomic.Int64 // see Partition.Settle and PartitionConfig.Grace
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu
 

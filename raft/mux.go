@@ -146,6 +146,7 @@ func (m *Mux) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
 //
 // Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they failed at once, raft
 // would pause for up to 10 s after several failures, and a follower that has returned would lag behind meanwhile.
+// An InstallRecordsRequest does not wait, because its Since would be out of date. The transport repeats it.
 //
 // If the connection is lost before the answer arrives, the error is ErrUnknownOutcome. Errors of the other node can be matched with
 // errors.Is if they are ErrNotLeader, ErrUnknownOutcome, ErrClosed, ErrRefused or ErrNoPeer.
@@ -155,7 +156,7 @@ func (m *Mux) CallContext(ctx context.Context, group uint64, to ServerID, reques
 		return err
 	}
 	mode := modeOf(request)
-	wait := msg.kind == kindAppend && mode != sendGathered || msg.kind == kindOutline || msg.kind == kindInstall || msg.kind == kindInstallRecords
+	wait := msg.kind == kindAppend && mode != sendGathered || msg.kind == kindOutline || msg.kind == kindInstall
 	answer, err := m.exchange(ctx, to, msg, wait, mode)
 	if err != nil {
 		return err

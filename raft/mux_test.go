@@ -280,6 +280,10 @@ func TestAppendsWaitForAConnection(t *testing.T) {
 		a.Connect("2.1")
 		heartbeat := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}
 		wantErr(t, a.CallContext(t.Context(), 1, "2.1", heartbeat, &hraft.AppendEntriesResponse{}, nil), ErrNoPeer)
+		soon, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		install := &InstallRecordsRequest{InstallSnapshotRequest: &hraft.InstallSnapshotRequest{RPCHeader: header("1.1")}}
+		wantErr(t, a.CallContext(soon, 1, "2.1", install, &hraft.InstallSnapshotResponse{}, bytes.NewReader(nil)), ErrNoPeer)
 		failed := make(chan error)
 		entries := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1, Entries: []*hraft.Log{noop(1, 1)}}
 		go func() { failed <- a.CallContext(t.Context(), 1, "2.1", entries, &hraft.AppendEntriesResponse{}, nil) }()

@@ -33,6 +33,8 @@ type PartitionConfig struct {
 	// GoodCopy and Holders are as in GroupConfig.
 	GoodCopy func(from, to storage.Offset) storage.Offset
 	Holders  func(ctx context.Context, members []Member) ([]ServerID, error)
+	// Grace is that of Settle, from the start until its first call. Zero if the partition has never dropped tombstones.
+	Grace time.Duration
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
 	// Lost reports whether no replica has a good copy of a record, so that its id can be published again. It must not
@@ -241,8 +243,11 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		Observer:         cfg.Observer,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,
 		CommitTimeout: cfg.CommitTimeout, LeaderLease: cfg.LeaderLease,
-		rule:  partitionRule{},
-		ready: func(g *Group) { p.group, p.to = g, g },
+		rule: partitionRule{},
+		ready: func(g *Group) {
+			p.group, p.to = g, g
+			g.grace.Store(int64(cfg.Grace))
+		},
 		wrote: p.wrote,
 	})
 	if err != nil {

@@ -6,6 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 func TestACopyWaitsWhileTombstonesAreDropped(t *testing.T) {
@@ -40,6 +44,25 @@ func TestTombstonesStayAfterTheSourceRestarts(t *testing.T) {
 	source.node.open()
 	if _, ok := c.start(source.id(), source.node).BeginTombstoneDrop(); ok {
 		t.Error("the restart has ended the lease")
+	}
+}
+
+// The leader may have dropped tombstones before its restart, so it must tell a replica that was away to copy everything.
+func TestARestartedLeaderKnowsOfDroppedTombstones(t *testing.T) {
+	n := newNode(t)
+	n.config = smallSegments
+	n.open()
+	p, k := n.partition().lead(), &keyed{newest: make(map[string]storage.Offset)}
+	k.publish(p, 300)
+	k.compact(p)
+	p.Close()
+	n.close()
+	n.open()
+	p = n.partition(func(c *PartitionConfig) { c.Grace = time.Hour }).lead()
+	defer p.Close()
+	got := p.group.snapshotRequests(&hraft.InstallSnapshotRequest{})().(*InstallRecordsRequest).Since
+	if want := p.LastTime() - time.Hour.Milliseconds()/2; got != want {
+		t.Errorf("Since is %d, want %d", got, want)
 	}
 }
 

@@ -12,6 +12,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// DefaultGrace is the default of Config.Grace.
+const DefaultGrace = 24 * time.Hour
+
 // Config says what a Keeper keeps. A zero field means its default.
 type Config struct {
 	// Keep is how many records of each key stay. Default 1; at most MaxKeep. Each needs memory: about 50 bytes for a key, and 8 for each
@@ -55,7 +58,7 @@ func (c Config) withDefaults() Config {
 		c.Keep = 1
 	}
 	if c.Grace == 0 {
-		c.Grace = 24 * time.Hour
+		c.Grace = DefaultGrace
 	}
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }

@@ -184,6 +184,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			}
 		},
 	}
+	if st.KeepLatest > 0 {
+		cfg.Grace = latest.DefaultGrace
+	}
 	isNew := data.Bounds().Last == 0
 	switch {
 	case rs.Clustered:
