@@ -24,6 +24,8 @@ type Erasure struct {
 	// Below is the offset from which on all records stay.
 	Below storage.Offset `json:"below"`
 	Began int64          `json:"began,omitempty"` // Unix ms
+	// Keyless spares the records that have a key. A replica sets it for one Sweep, and it is not stored.
+	Keyless bool `json:"-"`
 }
 
 // New returns an erasure of the records below an offset. filter and key may be empty.
@@ -119,6 +121,9 @@ func (m *Matcher) Reaches(from, to storage.Offset) bool {
 func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 	for i := range m.erasures {
 		e := &m.erasures[i]
+		if e.Keyless && len(r.Key) > 0 {
+			continue
+		}
 		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
 			return true
 		}

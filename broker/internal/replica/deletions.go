@@ -52,6 +52,11 @@ func (p *Partition) FollowDeletions(ctx context.Context) {
 	}
 }
 
+// RemindFollowers repeats AwaitFollowers in the background, for a follower that was away.
+func (p *Partition) RemindFollowers() {
+	p.inBackground(func(ctx context.Context) { p.replicas.AwaitFollowers(ctx, []*Partition{p}) })
+}
+
 // inBackground starts follow, unless such a function has started within ConfirmTime.
 func (p *Partition) inBackground(follow func(context.Context)) {
 	if rs := p.replicas; p.Erasures.following.CompareAndSwap(false, true) {
@@ -139,4 +144,4 @@ func (e *Erasures) appliedLocked(one erase.Erasure) bool {
 	return slices.ContainsFunc(e.state.Erasures(), func(other erase.Erasure) bool { return sameErasure(one, other) })
 }
 
-func sameErasure(a, b erase.Erasure) bool { return a.ID == b.ID }
+func sameErasure(a, b erase.Erasure) bool { return a.ID == b.ID && a.Keyless == b.Keyless }

@@ -99,6 +99,7 @@ type Erasures struct {
 
 	// Only SweepErasures uses these fields.
 	sweeping []erase.Erasure
+	keyless  []erase.Erasure // those that have removed their records without a key; see spareKeys
 	began    time.Time
 
 	expiring sync.Mutex // held by ExpireRecords; guards the fields below
@@ -199,7 +200,7 @@ func (e *Erasures) begin(filled uint64) (left []erase.Erasure) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.clean == nil || e.filled != filled {
-		e.clean, e.filled, e.sweep = make(map[string]bool), filled, nil
+		e.clean, e.filled, e.sweep, e.keyless = make(map[string]bool), filled, nil, nil
 	}
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) {
 		if !e.clean[one.ID] {
@@ -224,8 +225,9 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 	}
 	known := make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
-		known[one.ID] = e.clean[one.ID] || slices.ContainsFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID })
+		known[one.ID] = e.clean[one.ID] || slices.ContainsFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID && !g.Keyless })
 	}
+	e.keyless = slices.DeleteFunc(slices.Clone(gone), func(g erase.Erasure) bool { return !g.Keyless })
 	e.clean, e.why, e.sweep = known, "", nil
 }
 
@@ -243,9 +245,6 @@ func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgre
 	p := rs.Partitions.Group(group)
 	if p == nil { // its files may be here nevertheless
 		return ErasureProgress{Why: "the replica is starting, or has moved and is not removed yet"}, nil
-	}
-	if !p.Raft.IsLeader() { // if it was away, it has missed AwaitFollowers
-		p.inBackground(func(ctx context.Context) { p.expectDeletions(ctx) })
 	}
 	return rs.ErasuresHere(p), nil
 }

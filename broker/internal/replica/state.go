@@ -53,7 +53,9 @@ func replicaStates(ctx context.Context, parts []*Partition, r replicasRequest) [
 	defer cancel()
 	states := make([]State, len(parts))
 	var all errgroup.Group
-	all.SetLimit(confirmParallel)
+	if !r.Deleted { // otherwise the first replicas that lag would use up the time of the others
+		all.SetLimit(confirmParallel)
+	}
 	for i, p := range parts {
 		all.Go(func() error {
 			confirmed := !r.Confirm || r.Deleted && p.expectDeletions(ctx) || p.confirmed(ctx)

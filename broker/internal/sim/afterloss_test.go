@@ -158,10 +158,7 @@ func TestTieringPassesADismissedLoss(t *testing.T) {
 
 // eraseKey erases a key of stream a, and checks that no file has a text afterwards.
 func (w *world) eraseKey(key, text string) {
-	w.ok(w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
-		return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
-			Name: "a", Key: []byte(key), Before: &adminv1.EraseRecordsRequest_Next{Next: true}}))
-	}), "erase")
+	w.beginErasure(w.machines[0], &adminv1.EraseRecordsRequest{Key: []byte(key)})
 	w.await("erase", 2*time.Minute, func() error { return w.erased(text) })
 }
 

@@ -85,6 +85,7 @@ func (kp *Keeper) EndErasures() {
 			if !p.Raft.IsLeader() {
 				continue
 			}
+			p.RemindFollowers()
 			if err := errors.Join(p.CollectRemoved(kp.Config().Clock()), kp.endIn(p)); err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
 				kp.Log.Warn("the beginning or the end of an erasure could not be stored; the node will try again", zap.String("stream", p.Stream().Name), zap.Error(err))
 			}

@@ -1,0 +1,162 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// beginErasure erases those of the present records of stream a that match r, and does not wait for the end.
+func (w *world) beginErasure(at *machine, r *adminv1.EraseRecordsRequest) {
+	r.Name, r.Before = "a", &adminv1.EraseRecordsRequest_Next{Next: true}
+	w.ok(w.admin(at, func(ctx context.Context, c *grpc.ClientConn) error {
+		return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, r))
+	}), "erase")
+}
+
+// The entry of an erasure waits for minutes, because a large record fills the follower's link.
+func TestErasureAtAFollowerThatLags(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		t.Run(fmt.Sprint("away=", away), func(t *testing.T) {
+			w, leader, follower := newZones(t)
+			c := w.connect()
+			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("ann"), Value: []byte("a secret of Ann")}))
+			must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte("other")}))
+			time.Sleep(time.Second)
+			w.narrowTo(follower, 8<<10)
+			must(c.Publish(w.ctx, sized(800<<10)))
+			if away {
+				follower.isolate()
+				time.Sleep(5 * time.Second)
+			}
+			w.beginErasure(leader, &adminv1.EraseRecordsRequest{Key: []byte("ann")})
+			if away {
+				w.net.Heal()
+				w.narrowTo(follower, 8<<10)
+				time.Sleep(15 * time.Second)
+			}
+
+			there := must(client.Connect(w.ctx, follower.address(), client.WithDialer(w.newHost().DialContext), client.WithLocalReads()))
+			defer there.Close()
+			if high := follower.replicaOfA().High(); high != 2 {
+				t.Fatalf("the follower has %d records, want it to lag with 2", high)
+			}
+			if got := must(there.Fetch(w.ctx, "a", 0)).Records; len(got) == 0 || got[0].Offset != 1 {
+				t.Errorf("got %d records, want those from offset 1", len(got))
+			}
+			if p := must(there.Stream(w.ctx, "a")).Partitions[0]; p.Leader == 0 || p.HighWatermark != 3 {
+				t.Errorf("got %+v, want a leader and 3 records", p)
+			}
+			w.await("erase", 10*time.Minute, func() error { return w.erased("a secret of Ann") })
+		})
+	}
+}
+
+func TestNATSDeleteAtAFollowerThatLags(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		t.Run(fmt.Sprint("away=", away), func(t *testing.T) {
+			w, leader, follower := newZones(t)
+			c := w.connect()
+			for _, value := range []string{"to be deleted", "other"} {
+				must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte(value)}))
+			}
+			stream := must(w.connectNATS(leader.ip.String()+natsPort).Stream(w.ctx, "a"))
+			time.Sleep(time.Second)
+			w.narrowTo(follower, 8<<10)
+			must(c.Publish(w.ctx, sized(400<<10)))
+			if away {
+				follower.isolate()
+				time.Sleep(5 * time.Second)
+			}
+			w.ok(stream.DeleteMsg(w.ctx, 1), "delete")
+			if away {
+				w.net.Heal()
+				w.narrowTo(follower, 8<<10)
+				time.Sleep(15 * time.Second)
+			}
+			if got := must(w.connect(client.WithZone(follower.zone())).Fetch(w.ctx, "a", 0)).Records; len(got) != 1 || got[0].Offset != 1 {
+				t.Errorf("got %d records, want only that at offset 1", len(got))
+			}
+			w.await("erase", 10*time.Minute, func() error { return w.erased("to be deleted") })
+		})
+	}
+}
+
+// The follower lacks the records that have replaced the first value. That value must not survive the erasure there.
+func TestErasureRestoresNoReplacedValue(t *testing.T) {
+	for name, missed := range map[string]int{"short lag": 40 << 10, "long lag": 400 << 10, "down": 0} {
+		t.Run(name, func(t *testing.T) {
+			w := newCopyCluster(t, 0, &adminv1.Stream{Subjects: []string{"a", "a.*"}, KeepLatest: 2})
+			c, leader := w.connect(), w.leader("a")
+			follower := w.machines[leader.id%3]
+			put := func(subject, key, value string) {
+				must(c.Publish(w.ctx, client.Message{Subject: subject, Key: []byte(key), Value: []byte(value)}))
+			}
+			put("a.x", "ann", "Ann's first")
+			put("a.y", "ann", "Ann's second")
+			put("a.y", "", "no key")
+			time.Sleep(time.Second)
+			if w.narrowTo(follower, 8<<10); name == "down" {
+				follower.kill()
+			}
+			must(c.Publish(w.ctx, sized(missed)))
+			put("a.y", "ann", "Ann's third")
+			w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
+			time.Sleep(20 * time.Second)
+			if left := must(leader.replicaOfA().Latest.Get(nil, "a.y", 1)); len(left) > 0 {
+				t.Error("the record without a key waits for the follower")
+			}
+			if name == "down" {
+				follower.start()
+			}
+			w.await("erase", 5*time.Minute, func() error { return w.erased("Ann's") })
+		})
+	}
+}
+
+// One leader asks the follower about more partitions than it confirms at a time.
+func TestErasureAtManyReplicasThatLag(t *testing.T) {
+	const partitions = 100
+	w := newCopyCluster(t, 0, &adminv1.Stream{Subjects: []string{"a", "a.*"}, Partitions: partitions})
+	c, leader, follower := w.connect(), w.machines[0], w.machines[2]
+	fill := func(subject string, size int) {
+		var all sync.WaitGroup
+		for range 5 * partitions {
+			m := sized(size)
+			m.Subject = subject
+			all.Go(func() { must(c.Publish(w.ctx, m)) })
+		}
+		all.Wait()
+	}
+	fill("a.secret", 10)
+	id := leader.node().Catalog.State().Stream("a").ID
+	w.ok(w.admin(leader, func(ctx context.Context, c *grpc.ClientConn) error {
+		return errorOf(adminv1.NewClusterServiceClient(c).TransferLeadership(ctx, &adminv1.TransferLeadershipRequest{Stream: "a", To: 1}))
+	}), "transfer")
+	time.Sleep(time.Second)
+	w.narrowTo(follower, 256<<10)
+	fill("a", 20<<10)
+	w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.secret"})
+	lagging := 0
+	for number := range partitions {
+		led, p := leader.replica(id, number), follower.replica(id, number)
+		if led.Leads() && p.High() < led.High() {
+			lagging++
+		}
+		if led.Hides() && !p.Hides() {
+			t.Errorf("partition %d still serves the erased records", number)
+		}
+	}
+	if lagging < 80 {
+		t.Errorf("only %d replicas lag behind node %d", lagging, leader.id)
+	}
+}
