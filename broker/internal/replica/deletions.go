@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -52,9 +53,19 @@ func (p *Partition) FollowDeletions(ctx context.Context) {
 	}
 }
 
-// RemindFollowers repeats AwaitFollowers in the background, for a follower that was away.
+// RemindFollowers repeats AwaitFollowers in the background, if a follower answers but lags. It may have been away.
 func (p *Partition) RemindFollowers() {
-	p.inBackground(func(ctx context.Context) { p.replicas.AwaitFollowers(ctx, []*Partition{p}) })
+	p.inBackground(func(ctx context.Context) {
+		g := p.Raft.Group()
+		applied := g.Applied()
+		select {
+		case <-ctx.Done():
+		case <-time.After(lateAfter):
+			if slices.ContainsFunc(g.Members(), func(m raft.Member) bool { return m.Matched < applied && time.Since(m.Contact) < ConfirmTime }) {
+				p.replicas.AwaitFollowers(ctx, []*Partition{p})
+			}
+		}
+	})
 }
 
 // inBackground starts follow, unless such a function has started within ConfirmTime.

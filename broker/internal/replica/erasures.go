@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -88,6 +89,7 @@ type Erasures struct {
 	earlyAt  time.Time                       // when the leader last changed early
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
 	clean    map[string]bool                 // erasures whose records are gone here, by ID
+	keyless  map[string]bool                 // as clean, for the records without a key (sparekeys.go)
 	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
 	why      string                          // why the others are not gone; empty: nobody knows yet
 	sweep    *erase.Sweep                    // the present one, or nil
@@ -99,7 +101,7 @@ type Erasures struct {
 
 	// Only SweepErasures uses these fields.
 	sweeping []erase.Erasure
-	keyless  []erase.Erasure // those that have removed their records without a key; see spareKeys
+	highs    map[raft.ServerID]uint64 // see AskHighs
 	began    time.Time
 
 	expiring sync.Mutex // held by ExpireRecords; guards the fields below
@@ -195,8 +197,10 @@ func (rs *Replicas) ErasuresChanged() {
 	base.Signal(rs.EndSoon)
 }
 
-// begin returns the erasures whose records may still be here. filled is the present value of Partition.Restored plus refills.
-func (e *Erasures) begin(filled uint64) (left []erase.Erasure) {
+// unswept returns the erasures whose records may still be here, and the present value of Partition.Restored plus refills.
+func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
+	e := &p.Erasures
+	filled = p.Raft.Restored() + e.refills.Load()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.clean == nil || e.filled != filled {
@@ -207,7 +211,7 @@ func (e *Erasures) begin(filled uint64) (left []erase.Erasure) {
 			left = append(left, one)
 		}
 	}
-	return left
+	return left, filled
 }
 
 func (e *Erasures) Wait(why string) {
@@ -223,17 +227,20 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 	if e.filled != filled {
 		return
 	}
-	known := make(map[string]bool)
+	known, keyless := make(map[string]bool), make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
-		known[one.ID] = e.clean[one.ID] || slices.ContainsFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID && !g.Keyless })
+		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID })
+		known[one.ID] = e.clean[one.ID] || i >= 0 && !gone[i].Keyless
+		keyless[one.ID] = e.keyless[one.ID] || i >= 0
 	}
-	e.keyless = slices.DeleteFunc(slices.Clone(gone), func(g erase.Erasure) bool { return !g.Keyless })
-	e.clean, e.why, e.sweep = known, "", nil
+	e.clean, e.keyless, e.why, e.sweep = known, keyless, "", nil
 }
 
 // ErasureProgress is what a replica says about the erasures of its partition.
 type ErasureProgress struct {
 	Clean []string `json:"clean,omitempty"` // those whose records are gone here
+	// Waiting are those that go on here when all replicas have caught up.
+	Waiting []string `json:"waiting,omitempty"`
 	// Run changes when records come to the replica from others, and when the node starts.
 	Run  uint64 `json:"run"`
 	Left int64  `json:"left,omitempty"` // about how many bytes it still has to look at
@@ -266,6 +273,8 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	for _, one := range e.state.Erasures() {
 		if e.clean[one.ID] && e.filled == filled && !importing {
 			r.Clean = append(r.Clean, one.ID)
+		} else if e.keyless[one.ID] && !e.clean[one.ID] && e.sweep == nil {
+			r.Waiting = append(r.Waiting, one.ID)
 		}
 	}
 	return r

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -20,13 +18,9 @@ const followerPatience = 10 * time.Second
 // nil if there is nothing to do, or if the caller has to try again.
 func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	e := &p.Erasures
-	filled := p.Raft.Restored() + e.refills.Load()
-	left := e.begin(filled)
-	if len(left) == 0 {
-		return nil
-	}
-	if p.spareKeys(left); slices.EqualFunc(left, e.keyless, sameErasure) {
-		e.Wait("it erases records with keys when all replicas have caught up")
+	left, filled := p.unswept()
+	if left = p.spareKeys(left); len(left) == 0 {
+		e.swept(nil, filled) // drops a sweep that has to wait
 		return nil
 	}
 	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
@@ -56,34 +50,4 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 		return nil
 	}
 	return func() { e.swept(left, filled) }
-}
-
-// spareKeys limits erasures by subject to records without a key, while a replica of a compacted stream lacks some of their
-// records. That replica may have an older value of the key on another subject. It must learn that the value was replaced.
-func (p *Partition) spareKeys(erasures []erase.Erasure) {
-	if p.Latest == nil || !slices.ContainsFunc(erasures, func(e erase.Erasure) bool { return len(e.Subject) > 0 }) {
-		return
-	}
-	high := p.lowestHigh()
-	for i, e := range erasures {
-		erasures[i].Keyless = len(e.Subject) > 0 && uint64(e.Below) > high
-	}
-}
-
-// lowestHigh returns the lowest high watermark of all replicas, or 0 if one is unknown.
-func (p *Partition) lowestHigh() uint64 {
-	rs, high := p.replicas, p.High()
-	others := rs.otherMembers(p)
-	if len(others) == 0 && !p.Raft.Group().Alone() {
-		return 0
-	}
-	ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
-	defer cancel()
-	for r := range peer.AskAll[[]State](ctx, rs.peers, others, peer.AskReplicas, replicasRequest{Groups: []uint64{p.Group}}) {
-		if len(r.Reply) == 0 {
-			return 0
-		}
-		high = min(high, r.Reply[0].High)
-	}
-	return high
 }

@@ -116,6 +116,12 @@ func TestErasureRestoresNoReplacedValue(t *testing.T) {
 				t.Error("the record without a key waits for the follower")
 			}
 			if name == "down" {
+				left, _ := leader.node().Keeper.Erasures(w.ctx, leader.replicaOfA().Stream())
+				for _, r := range left[0].Replicas {
+					if r.Reachable && r.Reason == "" {
+						t.Errorf("node %d does not say why it waits", r.Node)
+					}
+				}
 				follower.start()
 			}
 			w.await("erase", 5*time.Minute, func() error { return w.erased("Ann's") })

@@ -181,12 +181,19 @@ func (kp *Keeper) unfinished(ctx context.Context, p *replica.Partition) (out []a
 		return nil
 	}
 	replicas := kp.erasuresOfAll(ctx, p)
+	stuck := false
+	for _, r := range replicas {
+		stuck = stuck || r == nil || r.Why != ""
+	}
 	for _, e := range all {
 		one := admin.Erasure{ID: e.ID, Partition: p.Number, Below: uint64(e.Below), Began: e.Began}
 		for server, r := range replicas {
 			switch {
 			case r == nil:
 				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server)})
+			case stuck && slices.Contains(r.Waiting, e.ID): // without a reason, clients would wait for ever
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server), Reachable: true,
+					Reason: "it erases records with keys when all replicas have caught up"})
 			case !slices.Contains(r.Clean, e.ID):
 				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
 			}

@@ -93,6 +93,26 @@ func TestErasureReachesAFullFollower(t *testing.T) {
 	}
 }
 
+// The other replicas wait for this one, so it must not wait for itself.
+func TestErasureBySubjectFreesAFullFollowerOfACompactedStream(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, brisk)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	leader := LeaderOf(t, nodes, st)
+	full := nodes[(slices.Index(nodes, leader)+1)%3]
+	Publish(t, leader, st, Message{Subject: "users", Key: "alice", Value: Secret})
+	FetchAll(t, full, st)
+	FillDisk(t, full)
+	Publish(t, leader, st, Message{Subject: "users", Key: "bob", Value: "missed"})
+	if begun, err := leader.Keeper.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users"}); len(begun) != 1 {
+		t.Fatalf("%+v, %v", begun, err)
+	}
+	Eventually(t, "the full follower erases", func() bool { return len(filesWith(t, full.Disk.Data.Dir, Secret)) == 0 })
+	if high := ReplicaOn(t, full, st).High(); high != 1 {
+		t.Errorf("the follower has caught up to offset %d before it erased", high)
+	}
+}
+
 func TestErasureWithAFullMajority(t *testing.T) {
 	t.Parallel()
 	c := startDiaryCluster(t)

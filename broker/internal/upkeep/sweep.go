@@ -47,7 +47,12 @@ func (kp *Keeper) eachErasure(wake <-chan struct{}, work func([]*replica.Partiti
 func (kp *Keeper) SweepErasures() {
 	kp.LowerPriority()
 	var closed closedLogs
+	var askAt time.Time
 	kp.eachErasure(kp.replicas.SweepSoon, func(parts []*replica.Partition) {
+		if !time.Now().Before(askAt) {
+			pause := kp.replicas.AskHighs(parts)
+			askAt = time.Now().Add(pause)
+		}
 		var swept []func()
 		for _, p := range parts {
 			if done := kp.replicas.SweepPartition(p); done != nil {
