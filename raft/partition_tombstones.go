@@ -39,13 +39,19 @@ func (p *Partition) KeepsTombstones() bool {
 	return renewed != nil && time.Since(*renewed) < copyLease
 }
 
-// BeginTombstoneDrop reports whether a Rewrite may drop tombstones. If so, copies wait until the caller calls end, so it
-// must not wait for another replica. There is one caller at a time.
-func (p *Partition) BeginTombstoneDrop() (end func(), ok bool) {
+// HoldCopies makes copies wait until the caller calls end, so it must not wait for another replica. There is one caller
+// at a time.
+func (p *Partition) HoldCopies() (end func()) {
 	dropping := &p.group.tombstones.dropping
-	if dropping.Store(true); p.KeepsTombstones() {
-		dropping.Store(false)
+	dropping.Store(true)
+	return func() { dropping.Store(false) }
+}
+
+// BeginTombstoneDrop reports whether a Rewrite may drop tombstones. If so, it has called HoldCopies.
+func (p *Partition) BeginTombstoneDrop() (end func(), ok bool) {
+	if end = p.HoldCopies(); p.KeepsTombstones() {
+		end()
 		return nil, false
 	}
-	return func() { dropping.Store(false) }, true
+	return end, true
 }

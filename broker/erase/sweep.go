@@ -22,6 +22,8 @@ type Config struct {
 	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too.
 	// Default: the erasure waits for a repair.
 	Lost func(*storage.CorruptError) bool
+	// Guard is as in latest.Erasing.
+	Guard func() error
 	// Pause is called after each MiB or so that was read or written. It may wait, and its error ends Run.
 	Pause func(bytes int64) error
 }
@@ -61,7 +63,7 @@ func (s *Sweep) Run() error {
 	}
 	s.left.Store(left)
 	if s.cfg.Latest != nil {
-		return s.cfg.Latest.Erase(latest.Erasing{Below: s.Below(), Has: s.has, Match: s.match.Match, Lost: s.lost})
+		return s.cfg.Latest.Erase(latest.Erasing{Below: s.Below(), Has: s.has, Match: s.match.Match, Lost: s.lost, Guard: s.cfg.Guard})
 	}
 	for _, segment := range all {
 		has, err := s.has(segment)

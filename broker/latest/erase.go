@@ -16,6 +16,9 @@ type Erasing struct {
 	// Lost reports whether no replica has a good copy of corrupt records. Their bytes go too, and their offsets still
 	// read as corrupt. Default: corruption is an error.
 	Lost func(*storage.CorruptError) bool
+	// Guard is called before each rewrite, and its error ends Erase. From then until the end of the rewrite, no replica
+	// copies records from this one. Default: copies continue.
+	Guard func() error
 }
 
 // Erase removes records, whether they are the newest of their key or not. It also removes all records below e.Below that need not stay.

@@ -272,8 +272,14 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 	for _, p := range old {
 		segments = append(segments, p.SettledSegment)
 	}
+	if erase != nil && erase.Guard != nil {
+		defer k.part.HoldCopies()()
+		if err := erase.Guard(); err != nil {
+			return part{}, err
+		}
+	}
 	drops := false
-	// An erasure or a repair may wait for other replicas, so it leaves tombstones to the next Pass.
+	// An erasure leaves tombstones to the next Pass. So does a repair, which may wait for other replicas.
 	if erase == nil && lost == nil && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
 		var end func()
 		if end, drops = k.part.BeginTombstoneDrop(); drops {

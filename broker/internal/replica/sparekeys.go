@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -52,6 +53,27 @@ func (p *Partition) spareKeys(erasures []erase.Erasure) []erase.Erasure {
 		erasures[i].Keyless = p.waitsForReplicas(e) && !p.allHave(uint64(e.Below))
 	}
 	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool { return e.Keyless && p.Erasures.keyless[e.ID] })
+}
+
+var errNewReplica = errors.New("a replica lacks the records")
+
+// guardKeys returns the Guard for a sweep of what spareKeys has returned. It stops the sweep if a replica is added.
+func (p *Partition) guardKeys(erasures []erase.Erasure) func() error {
+	var below uint64
+	for _, e := range erasures {
+		if p.waitsForReplicas(e) && !e.Keyless {
+			below = max(below, uint64(e.Below))
+		}
+	}
+	if below == 0 {
+		return nil
+	}
+	return func() error {
+		if !p.allHave(below) {
+			return errNewReplica
+		}
+		return nil
+	}
 }
 
 // allHave reports whether all replicas are known to have the records below an offset that this one would erase.

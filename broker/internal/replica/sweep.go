@@ -26,6 +26,7 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
 		e.sweeping, e.began = left, time.Now()
 		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest, Erasures: left, Room: rs.disk.Space.RoomToRewrite, Pause: rs.HalfTime(),
+			Guard: p.guardKeys(left),
 			Lost: func(c *storage.CorruptError) bool {
 				return p.placed().LossOf(uint64(max(c.Start, p.Raft.LocalStart())), uint64(c.End)) != nil
 			}})
@@ -39,6 +40,8 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	}
 	switch {
 	case errors.Is(err, storage.ErrClosed) || errors.Is(err, storage.ErrNotFound) || rs.Ctx.Err() != nil: // retention, or another pass, has changed the segments
+		return nil
+	case errors.Is(err, errNewReplica):
 		return nil
 	case err != nil:
 		p.NoteDamage(err)

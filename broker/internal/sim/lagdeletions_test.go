@@ -129,6 +129,31 @@ func TestErasureRestoresNoReplacedValue(t *testing.T) {
 	}
 }
 
+// The new replica copies the first value after the leader's sweep has begun.
+func TestErasureWaitsForAReplicaThatIsAdded(t *testing.T) {
+	w := newCopyCluster(t, 0, &adminv1.Stream{Subjects: []string{"a", "a.*"}, KeepLatest: 1, Replicas: 2})
+	w.placeOn("a", 1, 2)
+	c, leader := w.connect(), w.leader("a")
+	must(c.Publish(w.ctx, client.Message{Subject: "a.x", Key: []byte("ann"), Value: []byte("Ann's first")}))
+	for range 30 { // more than a segment
+		must(c.Publish(w.ctx, sized(200<<10)))
+	}
+	must(c.Publish(w.ctx, client.Message{Subject: "a.y", Key: []byte("ann"), Value: []byte("Ann's second")}))
+	w.machines[2].setRoutes(zoneLink(200 << 10))
+	time.Sleep(time.Second)
+	leader.replicaOfA().Latest.Refresh(func() bool { // the sweep begins, and waits for this
+		w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
+		time.Sleep(2 * time.Second)
+		w.ok(leader.setReplicas("a", 3), "update")
+		time.Sleep(10 * time.Second)
+		return false
+	})
+	if !w.machines[2].replicaOfA().Raft.Importing() {
+		t.Fatal("no copy is running")
+	}
+	w.await("erase", 5*time.Minute, func() error { return w.erased("Ann's") })
+}
+
 // One leader asks the follower about more partitions than it confirms at a time.
 func TestErasureAtManyReplicasThatLag(t *testing.T) {
 	const partitions = 100
