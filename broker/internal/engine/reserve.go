@@ -45,8 +45,10 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 }
 
 // reserve does that for one quota, whose turn it has. If nodes race for the last room, each steps back for a moment.
+// The lowest name returns first, and the others leave it the time for a whole attempt.
 func (en *Engine) reserve(ctx context.Context, t *usage.Tab, wanted usage.Making) error {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+		began := time.Now()
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
 		if wanted.Limit == auth.Streams { // after the reports: a stream is in the catalog before it leaves Making
@@ -61,9 +63,12 @@ func (en *Engine) reserve(ctx context.Context, t *usage.Tab, wanted usage.Making
 		if uint64(len(names)) >= most {
 			return t.Refuse(wanted.Limit, uint64(len(names)))
 		}
+		wait := rand.N(pause)
 		for _, of := range reports {
 			if m := of[t.Who].Making; m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
-				names = append(names, m.Name)
+				if names = append(names, m.Name); m.Name < wanted.Name {
+					wait += 2 * time.Since(began)
+				}
 			}
 		}
 		if uint64(len(names)) <= most {
@@ -71,7 +76,7 @@ func (en *Engine) reserve(ctx context.Context, t *usage.Tab, wanted usage.Making
 		}
 		t.Making.Store(nil)
 		select {
-		case <-time.After(rand.N(pause)):
+		case <-time.After(wait):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
