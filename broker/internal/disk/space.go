@@ -136,7 +136,10 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 }
 
 // RoomToRewrite reports whether the node may write that many bytes in order to free space. That may use the floor.
-func (s *Space) RoomToRewrite(bytes int64) bool { return !s.Full.Load() || s.Free.Load() > 4*bytes }
+func (s *Space) RoomToRewrite(bytes int64) bool {
+	free := s.Free.Load()
+	return !s.Full.Load() && bytes <= free-s.floor.Load()/2 || free > 4*bytes
+}
 
 // Borrow reports whether a replica may add that many bytes to a full disk, and counts them if so. A negative number gives
 // bytes back. Until there is room again, all replicas together get at most a quarter of the free space.

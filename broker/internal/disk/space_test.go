@@ -144,3 +144,14 @@ func TestReplicasShareWhatTheyBorrowOfAFullDisk(t *testing.T) {
 	look(2000)
 	borrow(2)
 }
+
+// A rewrite leaves half of the floor, or takes at most a quarter of the free space.
+func TestRoomToRewrite(t *testing.T) {
+	for free, most := range map[int64]int64{5000: 4500, 401: 100} {
+		s := new(Space)
+		s.endLook(s.beginLook(), free, 1<<20, 1000, 0)
+		if !s.RoomToRewrite(most) || s.RoomToRewrite(most+1) {
+			t.Errorf("with %d bytes free, the limit is not %d", free, most)
+		}
+	}
+}
