@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 )
 
 // plantedSeeds is the number of seeds within which the simulator must find each planted fault.
@@ -14,10 +15,12 @@ const plantedSeeds = 20
 var planted = []struct {
 	name    string
 	failure *regexp.Regexp
+	args    string
 }{
-	{"no-fsync", regexp.MustCompile(`\[(lost|ack)\].*`)},
-	{"ack-before-commit", regexp.MustCompile(`\[(lost|ack)\].*`)},
-	{"read-without-confirm", regexp.MustCompile(`\[stale\].*`)},
+	// With other faults and workloads, a node or a client nearly always reports the loss before the checks can find it.
+	{"no-fsync", regexp.MustCompile(`\[(lost|ack)\].*`), "-mode safety -nodes 3 -work kv -faults blackout -for 90s"},
+	{"ack-before-commit", regexp.MustCompile(`\[(lost|ack)\].*`), ""},
+	{"read-without-confirm", regexp.MustCompile(`\[stale\].*`), ""},
 }
 
 // plantedEdits put all faults into one build. The environment variable PLANTED turns one on.
@@ -75,7 +78,7 @@ func findPlanted(ctx context.Context) error {
 faults:
 	for _, fault := range planted {
 		j.env = []string{"PLANTED=" + fault.name}
-		for r := range results(ctx, withSeeds([]job{j}, 1, plantedSeeds, nil)) {
+		for r := range results(ctx, withSeeds([]job{j}, 1, plantedSeeds, strings.Fields(fault.args))) {
 			if found := fault.failure.FindString(r.output); r.err != nil && found != "" {
 				fmt.Printf("%s: seed %d finds it: %s\n", fault.name, r.seed, found)
 				continue faults
