@@ -40,7 +40,7 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
 # Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
-SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/native ./broker/internal/replica
+SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/frontend/native ./broker/internal/replica
 SLOW += ./broker/internal/gateway ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests
@@ -77,19 +77,19 @@ sim-planted: ## check that the simulator finds three planted faults
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
-CONCURRENT := ./raft $(addprefix ./broker/internal/,native consume engine gateway kafka node upkeep peer httpapi port replica placement)
+CONCURRENT := ./raft $(addprefix ./broker/internal/,frontend/native consume engine gateway frontend/kafka node upkeep peer frontend/httpapi port replica placement)
 CONCURRENT += ./cluster ./client/go ./storage ./broker/nats/...
 
 race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)
 
-# With TAGS=faults, it also runs the tests that need root, and those with the constraint "sim || faults" in real time. The table of the doors
+# With TAGS=faults, it also runs the tests that need root, and those with the constraint "sim || faults" in real time. The conformance table
 # runs alone: its ten nodes share one process, and under the race detector they lose their leaders when that gets too little processor time.
 # A test file has the constraint !race if its tests run on one goroutine, enumerate damage, or check only what commands print: unit or long runs them.
 # The other tests wait more, so more packages run at once than in unit.
 race-packages:
-	$(GOTEST) -vet=off -race -tags faults -timeout 20m ./broker/internal/doors
-	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 20m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /doors)
+	$(GOTEST) -vet=off -race -tags faults -timeout 20m ./broker/internal/frontend/conformance
+	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 5 -timeout 20m $(SLOW) $$($(GO) list -race ./... | grep -v -e /test -e /conformance)
 
 race-nodes:
 	$(GOTEST) -vet=off -race -tags long -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test

@@ -4,14 +4,14 @@ import (
 	"context"
 	"net"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // Version is the version that this source says it is.
-const Version = base.Version
+const Version = env.Version
 
 // Built is the version that a node reports. The program sets it at its start, if it knows from which tag or commit it was built.
 var Built = Version
@@ -26,7 +26,7 @@ type Node struct{ parts *node.Node }
 // Errors: those of cfg, all at once; *DataDirError; those of storage and raft for data that are damaged, foreign or of a newer format;
 // those of the listener.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
-	parts, err := node.Start(ctx, sys.OS{}, base.Config(cfg), Built)
+	parts, err := node.Start(ctx, sys.OS{}, env.Config(cfg), Built)
 	if err != nil {
 		return nil, public(err)
 	}
@@ -41,7 +41,7 @@ func (n *Node) Stop(ctx context.Context) error { return n.parts.Stop(ctx) }
 // of those that differ but need a restart; these keep their values. It does not look at fields that the program sets and not its user
 // (Logger, Authorizer, Clock, Fatal). Safe for concurrent use.
 func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
-	changed, restart, err = n.parts.Reconfigure(base.Config(cfg))
+	changed, restart, err = n.parts.Reconfigure(env.Config(cfg))
 	return changed, restart, public(err)
 }
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -34,7 +34,7 @@ func TestErrorsHavePublicTypes(t *testing.T) {
 		t.Errorf("a directory that is in use: %#v", err)
 	}
 
-	inner := fmt.Errorf("stream: %w", &base.DataDirError{ID: explain.DataDirDamaged, Dir: "d", Reason: "r"})
+	inner := fmt.Errorf("stream: %w", &env.DataDirError{ID: explain.DataDirDamaged, Dir: "d", Reason: "r"})
 	if e, ok := errors.AsType[*DataDirError](public(inner)); !ok || e.Dir != "d" || public(inner).Error() != inner.Error() {
 		t.Errorf("a wrapped error: %v", public(inner))
 	}

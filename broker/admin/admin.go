@@ -20,11 +20,11 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/outlook"
+	"github.com/tidewire/tidewire/internal/capacity"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -114,7 +114,7 @@ type Config struct {
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
 	// Outlook asks all nodes what they foretell. nil: ForecastService refuses its calls.
-	Outlook func(context.Context) *outlook.Cluster
+	Outlook func(context.Context) *capacity.Cluster
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
 	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys, and lists show all consumers.
@@ -179,7 +179,7 @@ func New(cfg Config) *Server {
 	s.clusterID = sync.OnceValue(func() string { return cfg.Node.Info().Cluster })
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
-		grpc.Creds(callers{quota.Of(cfg.Node)}),
+		grpc.Creds(callers{memory.Of(cfg.Node)}),
 		grpc.InTapHandle(s.admit),
 		grpc.ReadBufferSize(0), // the meter has the buffer
 		grpc.ChainUnaryInterceptor(s.unary),

@@ -13,14 +13,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // call is the memory of one call over gRPC, from its first frame to its last one. Only memory limits how many calls a connection has: at a
 // limit of HTTP/2, clients would wait without a word.
 type call struct {
-	state   *quota.Account
-	transit *quota.Account // requests from their first byte until the handler wants the next one, and answers until they are written
+	state   *memory.Account
+	transit *memory.Account // requests from their first byte until the handler wants the next one, and answers until they are written
 	window  window
 
 	refused chan struct{} // closed when data have found no room

@@ -19,7 +19,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -28,20 +28,20 @@ import (
 // small is a node with little memory, whose description has a MiB.
 type small struct {
 	broken
-	memory *quota.Memory
+	memory *memory.Memory
 }
 
-func (s *small) Memory() *quota.Memory { return s.memory }
-func (s *small) Info() Info            { return Info{Version: strings.Repeat("v", 1<<20)} }
+func (s *small) Memory() *memory.Memory { return s.memory }
+func (s *small) Info() Info             { return Info{Version: strings.Repeat("v", 1<<20)} }
 func (s *small) WireError(err error) *wire.Error {
-	if _, full := errors.AsType[*quota.FullError](err); full {
+	if _, full := errors.AsType[*memory.FullError](err); full {
 		return &wire.Error{Code: wire.CodeOverloaded, Message: err.Error()}
 	}
 	return s.broken.WireError(err)
 }
 
-func serveSmall(t *testing.T) (context.Context, *grpc.ClientConn, *quota.Memory) {
-	node := &small{memory: quota.New(32 << 20)}
+func serveSmall(t *testing.T) (context.Context, *grpc.ClientConn, *memory.Memory) {
+	node := &small{memory: memory.New(32 << 20)}
 	conn, _ := serve(t, node, telemetry.New(telemetry.Config{}))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
@@ -49,7 +49,7 @@ func serveSmall(t *testing.T) (context.Context, *grpc.ClientConn, *quota.Memory)
 }
 
 // awaitUsed waits until a budget has at most so many bytes.
-func awaitUsed(ctx context.Context, t *testing.T, b *quota.Budget, most int64) {
+func awaitUsed(ctx context.Context, t *testing.T, b *memory.Budget, most int64) {
 	t.Helper()
 	for ; b.Used() > most || b.Used() < 0; runtime.Gosched() {
 		if ctx.Err() != nil {
@@ -67,7 +67,7 @@ func wantFull(t *testing.T, err error) {
 
 // A connection has as many calls as there is memory for. The next one is refused, and another connection is still served.
 func TestCallsAreRefusedWithoutMemory(t *testing.T) {
-	ctx, conn, memory := serveSmall(t)
+	ctx, conn, budgets := serveSmall(t)
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	calls := 0
@@ -81,19 +81,19 @@ func TestCallsAreRefusedWithoutMemory(t *testing.T) {
 			break
 		}
 	}
-	if want := int(memory.State.Limit() / 4 * 3 / callBytes); calls > want || calls < want*9/10 {
+	if want := int(budgets.State.Limit() / 4 * 3 / callBytes); calls > want || calls < want*9/10 {
 		t.Errorf("%d calls were admitted, want about %d", calls, want)
 	}
 	cancel()
-	awaitUsed(ctx, t, &memory.State, 0)
-	memory.State.Add(memory.State.Limit())
+	awaitUsed(ctx, t, &budgets.State, 0)
+	budgets.State.Add(budgets.State.Limit())
 	if _, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
 		t.Errorf("the only call of a connection: %v", err)
 	}
 }
 
 func TestUnfinishedRequestsAreRefused(t *testing.T) {
-	ctx, conn, memory := serveSmall(t)
+	ctx, conn, budgets := serveSmall(t)
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
@@ -121,29 +121,29 @@ func TestUnfinishedRequestsAreRefused(t *testing.T) {
 			t.Fatalf("a call ends with %s", got)
 		}
 	}
-	if used := memory.Transit.Used(); used > memory.Transit.Limit() {
+	if used := budgets.Transit.Used(); used > budgets.Transit.Limit() {
 		t.Errorf("%d bytes are in use", used)
 	}
 }
 
 // A request counts with its size after decoding.
 func TestRequestOfManyElements(t *testing.T) {
-	ctx, conn, memory := serveSmall(t)
+	ctx, conn, budgets := serveSmall(t)
 	_, err := adminv1.NewStreamServiceClient(conn).CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Subjects: make([]string, 100_000)}})
 	wantFull(t, err)
-	awaitUsed(ctx, t, &memory.Transit, 0)
+	awaitUsed(ctx, t, &budgets.Transit, 0)
 }
 
 // An answer counts until the client has taken it.
 func TestUnreadAnswers(t *testing.T) {
-	ctx, conn, memory := serveSmall(t)
+	ctx, conn, budgets := serveSmall(t)
 	node := adminv1.NewNodeServiceClient(conn)
 	for range 10 {
 		if _, err := node.GetNode(ctx, &adminv1.GetNodeRequest{}, grpc.UseCompressor(gzip.Name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	awaitUsed(ctx, t, &memory.Transit, 0)
+	awaitUsed(ctx, t, &budgets.Transit, 0)
 	for calls := 0; ; calls++ {
 		s, err := conn.NewStream(ctx, &grpc.StreamDesc{}, adminv1.NodeService_GetNode_FullMethodName)
 		if err == nil {
@@ -158,5 +158,5 @@ func TestUnreadAnswers(t *testing.T) {
 		}
 	}
 	conn.Close()
-	awaitUsed(ctx, t, &memory.Transit, 0)
+	awaitUsed(ctx, t, &budgets.Transit, 0)
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -45,7 +45,7 @@ type ConsumerChange struct {
 	Partition *uint32  // only in this partition of the streams; nil: in all
 	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
 	// by now. Older nodes send none.
-	Authorized []scope.Consumer `json:",omitempty"`
+	Authorized []consumerauth.Consumer `json:",omitempty"`
 }
 
 // SilentPartition is a partition without a leader that answers.
@@ -101,8 +101,8 @@ type ConsumerState struct {
 }
 
 // Scope returns what the consumer reads and writes.
-func (c *ConsumerState) Scope() scope.Consumer {
-	return scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
+func (c *ConsumerState) Scope() consumerauth.Consumer {
+	return consumerauth.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
 }
 
 // UnfinishedRecord is adminv1.UnfinishedRecord.
@@ -235,7 +235,7 @@ func sameSettings(a, b *wire.ConsumerConfig) bool {
 func separate(states []ConsumerState) (groups [][]ConsumerState) {
 	for _, c := range states {
 		same := func(other ConsumerState) bool {
-			return c.Stream.ID == other.Stream.ID || scope.Reaches(c.Config.Filters, other.Stream) || scope.Reaches(other.Config.Filters, c.Stream)
+			return c.Stream.ID == other.Stream.ID || consumerauth.Reaches(c.Config.Filters, other.Stream) || consumerauth.Reaches(other.Config.Filters, c.Stream)
 		}
 		var joined []ConsumerState
 		groups = slices.DeleteFunc(groups, func(g []ConsumerState) bool {
@@ -256,7 +256,7 @@ func separate(states []ConsumerState) (groups [][]ConsumerState) {
 // silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
 func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
 	for _, p := range silent {
-		if !scope.Reaches(states[0].Config.Filters, p.Stream) {
+		if !consumerauth.Reaches(states[0].Config.Filters, p.Stream) {
 			continue
 		}
 		name := "one of a stream that you may not see"
@@ -395,7 +395,7 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 	return all, found, silent, nil
 }
 
-func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
+func (s *Server) rightsOf(id *auth.Identity) consumerauth.Rights {
 	return func(action auth.Action, resource string, subjects ...string) error {
 		return s.cfg.Callers.Authorize(id, action, resource, subjects...)
 	}
@@ -403,7 +403,7 @@ func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 
 // usable removes the states of the streams in which a client may not use the consumer in every partition. Consumers of several programs may have the
 // same name, in different streams.
-func usable(may scope.Rights, states []ConsumerState, why purpose) []ConsumerState {
+func usable(may consumerauth.Rights, states []ConsumerState, why purpose) []ConsumerState {
 	allowed, closed := make(map[string]bool), make(map[uint64]bool) // by scope, and by stream
 	for i := range states {
 		has := states[i].Scope()
@@ -412,7 +412,7 @@ func usable(may scope.Rights, states []ConsumerState, why purpose) []ConsumerSta
 		}
 		key := fmt.Sprintf("%q", has)
 		if _, asked := allowed[key]; !asked {
-			allowed[key] = scope.Authorize(may, states[i].Name, &has, nil) == nil
+			allowed[key] = consumerauth.Authorize(may, states[i].Name, &has, nil) == nil
 		}
 		if !allowed[key] {
 			closed[states[i].Stream.ID] = true

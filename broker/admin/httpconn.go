@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -44,8 +44,8 @@ func (h *httpConn) admit(ctx context.Context, method string) (_ context.Context,
 		s.observe(ctx, method, began, errRecordsOverloaded)
 		return nil, nil, errRecordsOverloaded
 	}
-	memory := quota.Of(s.cfg.Node)
-	c := &call{state: memory.State.Open(), transit: memory.Transit.Open()}
+	budgets := memory.Of(s.cfg.Node)
+	c := &call{state: budgets.State.Open(), transit: budgets.Transit.Open()}
 	c.state.Add(sizeOfCall(header)) // it is one of the freeCalls
 	return context.WithValue(ctx, callKey{}, c), func() { c.state.Close(); c.transit.Close() }, nil
 }

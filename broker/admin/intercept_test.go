@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // abandoned is a stream whose caller has gone.
@@ -29,7 +29,7 @@ func TestContextEndsBeforeTheStreamFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			gone, leave := context.WithCancel(t.Context())
 			leave()
-			c := &call{transit: quota.New(32 << 20).Transit.Open()}
+			c := &call{transit: memory.New(32 << 20).Transit.Open()}
 			late, stop := context.WithTimeout(context.WithValue(t.Context(), callKey{}, c), time.Millisecond)
 			defer stop()
 			w := &watching{abandoned{ctx: gone}, late}

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -85,7 +85,7 @@ func isLogService(method string) bool {
 }
 
 func (s *Server) addLogClient(ctx context.Context, from *caller, id *auth.Identity) (logClient, error) {
-	uncount, err := usage.Of(s.cfg.Node).Meter(id.Name).Open(auth.Connections)
+	uncount, err := quota.Of(s.cfg.Node).Meter(id.Name).Open(auth.Connections)
 	if err != nil {
 		return logClient{}, err
 	}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // meter is a connection that counts what gRPC keeps for each of its calls. gRPC tells neither how much of a request has arrived, nor when
@@ -22,7 +22,7 @@ import (
 // One goroutine at a time reads, and one writes.
 type meter struct {
 	net.Conn
-	state, transit *quota.Account
+	state, transit *memory.Account
 	clients        logClients
 
 	in      *bufio.Reader
@@ -63,7 +63,7 @@ const (
 	unusedStream = 2
 )
 
-func newMeter(c net.Conn, m *quota.Memory) *meter {
+func newMeter(c net.Conn, m *memory.Memory) *meter {
 	return &meter{Conn: c, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
 		calls: make(map[uint32]*call), grants: make(map[uint32]uint32)}
 }

@@ -20,9 +20,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/internal/explain"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -61,7 +61,7 @@ const strangers = auth.Everyone
 func (s *Server) laneOf(conn net.Conn, authorization []string) lane {
 	name, known := s.claimed(identityOf(conn), authorization)
 	key := strangers
-	if tabs := usage.Of(s.cfg.Node).Meter(name).Tabs(); len(tabs) > 0 {
+	if tabs := quota.Of(s.cfg.Node).Meter(name).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
 	} else if known {
 		return s.lane
@@ -159,7 +159,7 @@ func callerOf(ctx context.Context) *caller {
 }
 
 // callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
-type callers struct{ memory *quota.Memory }
+type callers struct{ memory *memory.Memory }
 
 func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	m := newMeter(conn, c.memory)

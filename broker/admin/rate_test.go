@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -32,7 +32,7 @@ func TestPauseIsNoOverload(t *testing.T) {
 	cfg := Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})}
 	synctest.Test(t, func(t *testing.T) {
 		s := &Server{cfg: cfg, lane: newLane(), ending: t.Context()} // New would wait for a goroutine outside the bubble
-		from := &peer.Peer{Addr: &net.TCPAddr{}, AuthInfo: &caller{conn: pausing{}, meter: newMeter(pausing{}, quota.Of(nil))}}
+		from := &peer.Peer{Addr: &net.TCPAddr{}, AuthInfo: &caller{conn: pausing{}, meter: newMeter(pausing{}, memory.Of(nil))}}
 		if _, err := s.admit(peer.NewContext(t.Context(), from), &tap.Info{FullMethodName: adminv1.NodeService_GetNode_FullMethodName}); err != nil {
 			t.Errorf("the first call is refused: %v", err)
 		}

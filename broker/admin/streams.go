@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -48,7 +48,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	if st.Restoring {
 		p.RestoreLineage = st.Notes[lineageNote]
 	}
-	if rules := held.RulesOf(st); rules.Consumed() {
+	if rules := streamrules.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
 	}
 	if age := st.Retention.MaxAge; age != 0 {

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/link"
 )
 
@@ -17,7 +17,7 @@ import (
 type window struct {
 	meter  *meter
 	stream uint32
-	room   *quota.Account // has the bytes by which size has grown
+	room   *memory.Account // has the bytes by which size has grown
 
 	mu        sync.Mutex
 	size      int64

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/link"
 )
 
@@ -24,9 +24,9 @@ func (c *taped) Read(b []byte) (int, error)  { return c.in.Read(b) }
 func (c *taped) Write(b []byte) (int, error) { return c.out.Write(b) }
 
 // meteredCall returns a meter with a call on stream 1.
-func meteredCall(memory *quota.Memory) (*taped, *meter, *window) {
+func meteredCall(budgets *memory.Memory) (*taped, *meter, *window) {
 	conn := new(taped)
-	m := newMeter(conn, memory)
+	m := newMeter(conn, budgets)
 	m.opening, m.inLeft = 1, 0
 	c, _ := m.begin(0) // the first calls are free
 	return conn, m, &c.window
@@ -53,8 +53,8 @@ func TestWindowGrowsWithinTheBudget(t *testing.T) {
 		{"slow handler", 4 << 30, time.Second, time.Second, streamWindow},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			memory, request := quota.New(c.limit), requestOf(32<<10)
-			_, m, w := meteredCall(memory)
+			budgets, request := memory.New(c.limit), requestOf(32<<10)
+			_, m, w := meteredCall(budgets)
 			m.roundTrip.Store(int64(c.roundTrip))
 			for range 2000 {
 				w.read(request)
@@ -64,8 +64,8 @@ func TestWindowGrowsWithinTheBudget(t *testing.T) {
 			if w.size != c.want || w.granted > w.taken+c.want {
 				t.Errorf("%s: the window is %d, and %d bytes are granted; want %d", c.name, w.size, w.granted-w.taken, c.want)
 			}
-			if m.end(1); memory.State.Used() != 0 {
-				t.Errorf("%s: the ended call keeps %d bytes", c.name, memory.State.Used())
+			if m.end(1); budgets.State.Used() != 0 {
+				t.Errorf("%s: the ended call keeps %d bytes", c.name, budgets.State.Used())
 			}
 		})
 	}
@@ -78,7 +78,7 @@ func TestGrantsComeBetweenFrames(t *testing.T) {
 	least, grant := frameOfCall(frameWindowUpdate, 0, leastUpdate...), frameOfCall(frameWindowUpdate, 0, 0, 0, 0, 7)
 	for cut := 1; cut < len(all); cut++ {
 		synctest.Test(t, func(t *testing.T) {
-			conn, m, _ := meteredCall(quota.Of(nil))
+			conn, m, _ := meteredCall(memory.Of(nil))
 			_, _ = m.Write(all[:cut])
 			m.grant(1, 7)
 			synctest.Wait()
@@ -98,7 +98,7 @@ func TestGrantsComeBetweenFrames(t *testing.T) {
 func FuzzWindow(f *testing.F) {
 	f.Add(slices.Concat(requestOf(0), requestOf(9), requestOf(300)[:20]), uint8(2), uint8(3))
 	f.Fuzz(func(t *testing.T, data []byte, size, padding uint8) {
-		conn, m, w := meteredCall(quota.Of(nil))
+		conn, m, w := meteredCall(memory.Of(nil))
 		for piece := range slices.Chunk(data, int(size)+1) {
 			conn.in.Write(frameOfCall(frameData, flagPadded, slices.Concat([]byte{padding}, piece, make([]byte, padding))...))
 		}

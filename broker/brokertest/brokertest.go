@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -246,7 +246,7 @@ func (c *Cluster) Restart(t testing.TB) {
 
 // startLocked does what broker.Start does, but keeps the parts of the node, which can kill it.
 func (c *Cluster) startLocked(ctx context.Context, i int) error {
-	n, err := node.Start(ctx, sys.OS{}, base.Config(c.configs[i]), broker.Built)
+	n, err := node.Start(ctx, sys.OS{}, env.Config(c.configs[i]), broker.Built)
 	if err != nil {
 		return fmt.Errorf("node %d does not start: %w", i+1, err)
 	}

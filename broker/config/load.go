@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
@@ -128,7 +128,7 @@ func Load(o Options) (*Loaded, error) {
 		problems.add(idConflict, where, "%s", why)
 	}
 	if o.RefusePlaceholders {
-		for _, err := range access.Placeholders(&base.Config{Secret: l.Secret, Token: l.Token, Certs: l.Certs, DataDir: l.DataDir}) {
+		for _, err := range access.Placeholders(&env.Config{Secret: l.Secret, Token: l.Token, Certs: l.Certs, DataDir: l.DataDir}) {
 			where, why := l.invalid((*broker.FieldError)(err))
 			problems.add(idType, where, "%s", why)
 		}

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/httprules"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -54,7 +54,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	held := c.memory.Transit.Open()
 	defer held.Close()
 	err := decode(counted{http.MaxBytesReader(w, r.Body, mostRequestBytes), held}, request)
-	if _, full := errors.AsType[*quota.FullError](err); full {
+	if _, full := errors.AsType[*memory.FullError](err); full {
 		refuseFull(w, err)
 		return
 	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
@@ -89,7 +89,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 // counted reads JSON, and counts the memory that decoding it needs.
 type counted struct {
 	from io.Reader
-	held *quota.Account
+	held *memory.Account
 }
 
 func (c counted) Read(b []byte) (int, error) {

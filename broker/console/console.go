@@ -19,8 +19,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/httprules"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
 )
@@ -50,12 +50,12 @@ type Console struct {
 	admin  *admin.Server
 	log    *logapi.Service
 	calls  map[string]call
-	memory *quota.Memory
+	memory *memory.Memory
 }
 
 // New makes a console.
 func New(node Node, api *admin.Server, log *logapi.Service) *Console {
-	c := &Console{node: node, admin: api, log: log, memory: quota.Of(node)}
+	c := &Console{node: node, admin: api, log: log, memory: memory.Of(node)}
 	c.calls = c.allCalls()
 	return c
 }

@@ -4,7 +4,7 @@ import (
 	"mime"
 	"net/http"
 
-	"github.com/tidewire/tidewire/broker/internal/httprules"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 )
 
 // refuseCall returns why a request cannot be a call of the console's own page, or 0.

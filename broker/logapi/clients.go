@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -43,7 +43,7 @@ type shared struct {
 // clients are the shared clients.
 type clients struct {
 	connect func(context.Context, *auth.Identity) (*client.Client, error)
-	state   *quota.Budget // has quota.ClientBytes for each client in open
+	state   *memory.Budget // has memory.ClientBytes for each client in open
 
 	mu     sync.Mutex // guards the fields below, and calls and idle of all clients
 	open   map[key]*shared
@@ -61,7 +61,7 @@ func (c *clients) acquire(ctx context.Context, id *auth.Identity) (_ *client.Cli
 	}
 	s := c.open[k]
 	if s == nil {
-		if err := c.state.Take(quota.ClientBytes); err != nil {
+		if err := c.state.Take(memory.ClientBytes); err != nil {
 			c.mu.Unlock()
 			return nil, nil, err
 		}
@@ -111,7 +111,7 @@ func (c *clients) release(k key, s *shared) {
 	}
 	if wait == 0 {
 		delete(c.open, k)
-		c.state.Add(-quota.ClientBytes)
+		c.state.Add(-memory.ClientBytes)
 		return
 	}
 	s.idle = time.AfterFunc(wait, func() { c.expire(k, s) })
@@ -125,7 +125,7 @@ func (c *clients) expire(k key, s *shared) {
 		return
 	}
 	delete(c.open, k)
-	c.state.Add(-quota.ClientBytes)
+	c.state.Add(-memory.ClientBytes)
 	c.ending.Add(1)
 	c.mu.Unlock()
 	defer c.ending.Done()
@@ -147,7 +147,7 @@ func (c *clients) close() {
 		}
 		c.ending.Go(s.disconnect)
 	}
-	c.state.Add(-quota.ClientBytes * int64(len(c.open)))
+	c.state.Add(-memory.ClientBytes * int64(len(c.open)))
 	clear(c.open)
 	c.mu.Unlock()
 	c.ending.Wait()

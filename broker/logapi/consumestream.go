@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -23,14 +23,14 @@ import (
 const window = 256 << 10
 
 // roomIn lets the window grow while the account has memory to spare. That happens if the records come from a distant node.
-func roomIn(state *quota.Account) link.Room {
+func roomIn(state *memory.Account) link.Room {
 	grown := state.Part()
 	return func(size int64) bool { return grown.TakeSpare(max(0, size-window-grown.Held())) }
 }
 
 // About how many bytes a ConsumeStream keeps.
 const (
-	readerBytes   = quota.ClientBytes + window + feedBytes
+	readerBytes   = memory.ClientBytes + window + feedBytes
 	positionBytes = 128 // for each position in the first request
 )
 
@@ -149,7 +149,7 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 }
 
 // open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
-func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account, spawn func(func())) (source, error) {
+func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account, spawn func(func())) (source, error) {
 	interval, err := durationOf("positions_interval", r.PositionsInterval, shortestReport)
 	if err != nil {
 		return nil, err

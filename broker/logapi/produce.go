@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -101,9 +101,9 @@ const (
 
 // production is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends the acknowledgements.
 type production struct {
-	wake    chan struct{}  // tells the handler that something has changed
-	room    chan struct{}  // tells the reader that there is room again
-	transit *quota.Account // the records without an answer
+	wake    chan struct{}   // tells the handler that something has changed
+	room    chan struct{}   // tells the reader that there is room again
+	transit *memory.Account // the records without an answer
 
 	mu         sync.Mutex // guards the fields below
 	acks       []*logv1.Ack

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -39,8 +39,8 @@ type Service struct {
 
 	node     Node
 	log      *zap.Logger
-	memory   *quota.Memory
-	readers  *quota.Account // one for all ConsumeStreams, so that together they leave room for other clients
+	memory   *memory.Memory
+	readers  *memory.Account // one for all ConsumeStreams, so that together they leave room for other clients
 	clients  clients
 	watch    watch
 	searches chan struct{} // holds one item for each search that runs
@@ -51,7 +51,7 @@ type Service struct {
 // New makes a service.
 func New(node Node, log *zap.Logger) *Service {
 	s := &Service{node: node, log: log, searches: make(chan struct{}, mostSearches), draining: make(chan struct{})}
-	s.memory = quota.Of(node)
+	s.memory = memory.Of(node)
 	s.readers = s.memory.State.Open()
 	s.clients.state = &s.memory.State
 	s.clients.open = make(map[key]*shared)

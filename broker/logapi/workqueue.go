@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -21,8 +21,8 @@ import (
 // there is credit, so that no record waits here while another program could process it.
 type worker struct {
 	queue   *client.Queue
-	transit *quota.Account // open
-	leaving bool           // the caller has closed its direction; only the handler uses it
+	transit *memory.Account // open
+	leaving bool            // the caller has closed its direction; only the handler uses it
 
 	mu   sync.Mutex // guards the fields below
 	last uint64     // number of the last delivery
@@ -33,7 +33,7 @@ type worker struct {
 const ahead = 100
 
 // openQueue joins the queue that the first request names.
-func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account) (source, error) {
+func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account) (source, error) {
 	if r.Consumer != "" {
 		return nil, badField("queue", "a call reads from a queue or from a consumer, not from both")
 	}

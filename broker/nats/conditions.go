@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
@@ -14,13 +14,13 @@ import (
 // lastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
 // or if the last one is a deletion. With needed, it is an error if a later one may be lost.
 func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
-	var lost index.Loss
-	err = s.held.Look(func(x *index.Index) {
+	var lost subjectindex.Loss
+	err = s.held.Look(func(x *subjectindex.Index) {
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)
 		} else if !protocol.Literal(subject) {
-			if offset, found := x.Newest(index.NewSelection(subject)); found {
+			if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
 				last = sequence(offset)
 			}
 		}

@@ -12,9 +12,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
@@ -32,9 +32,9 @@ type conn struct {
 	client   *roster.Client // nil before CONNECT, and for other nodes
 	open     bool           // the client may do everything
 
-	state   *quota.Account // subscriptions and links
-	transit *quota.Account // messages to streams, and requests
-	spare   *quota.Account // larger buffers, and capturing
+	state   *memory.Account // subscriptions and links
+	transit *memory.Account // messages to streams, and requests
+	spare   *memory.Account // larger buffers, and capturing
 
 	// Only the reading goroutine uses these.
 	usual     int  // size of the buffer between large messages
@@ -250,7 +250,7 @@ func (c *conn) publish(o *protocol.Operation) {
 		return
 	}
 	t := c.target(o.Subject)
-	if t == nil && c.charge(usage.Pass, o) != nil { // the node stops
+	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops
 		return
 	}
 	if t == nil || t.passesFirst(o) && !c.inside {

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -37,8 +37,8 @@ type fakeNode struct {
 	may      func(action auth.Action, subjects []string) error
 }
 
-func (n *fakeNode) Memory() *quota.Memory { return quota.New(cmp.Or(n.memory, 1<<30)) }
-func (n *fakeNode) Limits() Limits        { return n.limits }
+func (n *fakeNode) Memory() *memory.Memory { return memory.New(cmp.Or(n.memory, 1<<30)) }
+func (n *fakeNode) Limits() Limits         { return n.limits }
 func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/index"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/inbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/ledger"
@@ -29,8 +29,8 @@ type consumer struct {
 	use     atomic.Pointer[external.Use]
 	removed atomic.Bool   // somebody has removed it, or it has expired
 	stopped chan struct{} // closed when it has ended
-	state   *quota.Account
-	transit *quota.Account // ahead and reader
+	state   *memory.Account
+	transit *memory.Account // ahead and reader
 	inbox   *inbox.Inbox
 
 	// Only the goroutine uses these fields.
@@ -38,11 +38,11 @@ type consumer struct {
 	ledger     *ledger.Ledger
 	pace       ledger.Pace
 	reader     Reader
-	ahead      []*record  // was read and not delivered yet; ascending
-	through    uint64     // where the reader is: it has passed all records below this offset, and no others
-	erasures   uint64     // ErasingLog.Erasures when ahead was read
-	lost       index.Loss // the last records that the reader found lost
-	retry      time.Time  // it delivers nothing before; zero: it does not wait
+	ahead      []*record         // was read and not delivered yet; ascending
+	through    uint64            // where the reader is: it has passed all records below this offset, and no others
+	erasures   uint64            // ErasingLog.Erasures when ahead was read
+	lost       subjectindex.Loss // the last records that the reader found lost
+	retry      time.Time         // it delivers nothing before; zero: it does not wait
 	waiting    []*pull
 	push       push
 	used       time.Time // when somebody last used it
@@ -187,7 +187,7 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
-		k.backOff(k.stream.held.Look(func(*index.Index) {}))
+		k.backOff(k.stream.held.Look(func(*subjectindex.Index) {}))
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until
@@ -371,7 +371,7 @@ func (k *consumer) fill(offset uint64) error {
 			}
 		})
 		if errors.Is(err, ErrLost) && next > before {
-			if k.through, k.lost = next, (index.Loss{Start: before, End: next}); offset < next {
+			if k.through, k.lost = next, (subjectindex.Loss{Start: before, End: next}); offset < next {
 				return err
 			}
 			continue

@@ -13,13 +13,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/index"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -39,7 +39,7 @@ var consumerFunctions = []function{
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
-	if err := k.stream.held.Look(func(*index.Index) {}); err != nil {
+	if err := k.stream.held.Look(func(*subjectindex.Index) {}); err != nil {
 		return nil, err
 	}
 	nodes := k.stream.replicas()
@@ -138,7 +138,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	all := opened.allRunning()
 	opened.making.Unlock()
 	for _, k := range all {
-		if k.id.Load() != 0 && foreign.ConsumerName(opened.log.Stream().Name, k.name) == name {
+		if k.id.Load() != 0 && importnames.ConsumerName(opened.log.Stream().Name, k.name) == name {
 			k.inbox.Do(func() { k.over = true })
 			<-k.stopped
 		}
@@ -172,7 +172,7 @@ func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, posit
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.held.Look(func(x *index.Index) {
+		err = s.held.Look(func(x *subjectindex.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
 				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
 			} else {
@@ -231,7 +231,7 @@ func (q *call) createConsumer() (any, error) {
 	}
 	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
 	if err == nil {
-		err = scope.Authorize(q.may, c.Name, nil, c.Scope(st))
+		err = consumerauth.Authorize(q.may, c.Name, nil, c.Scope(st))
 	}
 	if err != nil {
 		return nil, err
@@ -288,7 +288,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	}
 	name := known.Config.Name
 	if keep { // before the claim, as native clients do it
-		made, err := q.reserveConsumer(foreign.ConsumerName(s.log.Stream().Name, name))
+		made, err := q.reserveConsumer(importnames.ConsumerName(s.log.Stream().Name, name))
 		if err != nil {
 			return nil, err
 		}
@@ -299,7 +299,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	if !keep || state == nil {
 		return q.startCounted(s, known, keep, position)
 	}
-	if err := scope.Authorize(q.may, name, state.Scope, nil); err != nil {
+	if err := consumerauth.Authorize(q.may, name, state.Scope, nil); err != nil {
 		return nil, err
 	}
 	if state.Kind != wire.KindQueue {

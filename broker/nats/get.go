@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
@@ -69,18 +69,18 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 			return 0, false, err
 		}
 	}
-	var lost index.Loss
-	err = s.held.Look(func(x *index.Index) {
+	var lost subjectindex.Loss
+	err = s.held.Look(func(x *subjectindex.Index) {
 		to := x.Next
 		switch {
 		case r.Last != "":
 			if id := x.ByName[r.Last]; id != 0 {
 				offset, exists = x.Names[id].Last, true
 			} else {
-				offset, exists = x.Newest(index.NewSelection(r.Last))
+				offset, exists = x.Newest(subjectindex.NewSelection(r.Last))
 			}
 		case r.Next != "":
-			offset, exists = x.Find(from, index.NewSelection(r.Next))
+			offset, exists = x.Find(from, subjectindex.NewSelection(r.Next))
 		case !r.Time.IsZero():
 			offset, exists = x.Find(from, nil)
 		default:

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -15,16 +15,16 @@ import (
 
 // KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream. That holds if the stream refuses
 // new records when it is full. It also holds if the stream keeps the newest records of each key: the oldest record may be the value of a key.
-func KeepsWhenFull(st *cluster.Stream) bool { return held.RulesOf(st).KeepsWhenFull() }
+func KeepsWhenFull(st *cluster.Stream) bool { return streamrules.RulesOf(st).KeepsWhenFull() }
 
 // admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
 func (s *stream) admit(m *client.Message) (release func(), err error) {
 	headers, rollsUp := 0, false
 	for _, h := range m.Headers {
-		headers, rollsUp = headers+held.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == held.RollupHeader
+		headers, rollsUp = headers+streamrules.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
 	}
-	release, err = s.held.Admit(m.Subject, held.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
-	if errors.Is(err, held.ErrMessages) || errors.Is(err, held.ErrBytes) || errors.Is(err, held.ErrPerSubject) {
+	release, err = s.held.Admit(m.Subject, streamrules.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
+	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) || errors.Is(err, streamrules.ErrPerSubject) {
 		err = jsapi.Refuse(503, 10077, "%v", err)
 	}
 	return release, err
@@ -44,7 +44,7 @@ func (s *Server) tendStreams() {
 	s.closeStreams(Log.Gone)
 	if now := s.node.Catalog(); now != s.tended.catalog {
 		s.tended.catalog = now
-		s.tended.streams = slices.DeleteFunc(slices.Clone(now.Living()), func(st *cluster.Stream) bool { return !held.RulesOf(st).Tended() })
+		s.tended.streams = slices.DeleteFunc(slices.Clone(now.Living()), func(st *cluster.Stream) bool { return !streamrules.RulesOf(st).Tended() })
 	}
 	for _, st := range s.tended.streams {
 		if _, here := s.node.Leader(st.ID); here {
@@ -61,7 +61,7 @@ func (s *Server) tendStreams() {
 	}
 }
 
-// tended are the streams of a catalog that need held.Stream.Tend.
+// tended are the streams of a catalog that need streamrules.Stream.Tend.
 type tended struct {
 	catalog *cluster.State
 	streams []*cluster.Stream
@@ -79,14 +79,14 @@ func (s *stream) tend() {
 // heldLog is a Log with the types of package held.
 type heldLog struct{ Log }
 
-func (l heldLog) Reader(from uint64) held.Reader { return heldReader{l.Log.Reader(from)} }
+func (l heldLog) Reader(from uint64) streamrules.Reader { return heldReader{l.Log.Reader(from)} }
 
-func (l heldLog) At(offset uint64, visit func(*held.Record)) (bool, error) {
-	return l.Log.At(offset, func(r *Record) { visit((*held.Record)(r)) })
+func (l heldLog) At(offset uint64, visit func(*streamrules.Record)) (bool, error) {
+	return l.Log.At(offset, func(r *Record) { visit((*streamrules.Record)(r)) })
 }
 
 type heldReader struct{ Reader }
 
-func (r heldReader) Next(visit func(*held.Record)) (uint64, error) {
-	return r.Reader.Next(func(rec *Record) { visit((*held.Record)(rec)) })
+func (r heldReader) Next(visit func(*streamrules.Record)) (uint64, error) {
+	return r.Reader.Next(func(rec *Record) { visit((*streamrules.Record)(rec)) })
 }

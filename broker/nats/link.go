@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -57,7 +57,7 @@ const (
 
 // elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it. During an election it waits.
 //
-// Errors: *apiError if no leader can be reached; *quota.FullError.
+// Errors: *apiError if no leader can be reached; *memory.FullError.
 func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err error) {
 	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
 		st := c.server.node.Catalog().Stream(stream)
@@ -77,7 +77,7 @@ func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err
 				l.pass(c, o)
 				return true, nil
 			}
-			if _, full := errors.AsType[*quota.FullError](err); full {
+			if _, full := errors.AsType[*memory.FullError](err); full {
 				return false, err
 			}
 		}

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -15,7 +15,7 @@ import (
 var ErrStarting = errors.New("nats: the partition is starting")
 
 // ErrLost is in the error of Log.At and Reader.Next if records are damaged, and no replica has a good copy.
-var ErrLost = held.ErrLost
+var ErrLost = streamrules.ErrLost
 
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
@@ -13,8 +13,8 @@ import (
 // metering is what a connection knows of its client's quotas. The node of the client charges them, except for the answers that come over a link.
 // The node that makes those charges them, so that its consumers deliver no faster than the client gets their records.
 type metering struct {
-	meter      *usage.Meter // nil before CONNECT, and for a link
-	paced      usage.Pacer
+	meter      *quota.Meter // nil before CONNECT, and for a link
+	paced      quota.Pacer
 	disconnect func() // ends the count of the connection; nil before CONNECT
 }
 
@@ -30,9 +30,9 @@ func (c *conn) countConnection() (err error) {
 }
 
 // charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
-func (c *conn) charge(f usage.Flow, o *protocol.Operation) (err error) {
+func (c *conn) charge(f quota.Flow, o *protocol.Operation) (err error) {
 	m := c.meter
-	if err = m.Await(c.server.ctx, f, c.notSilent); err == nil && f == usage.Store {
+	if err = m.Await(c.server.ctx, f, c.notSilent); err == nil && f == quota.Store {
 		err = m.MayStore()
 	}
 	if err == nil {

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 )
 
 // publishing is what a connection has for its messages to streams.
@@ -114,9 +114,9 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
 		conn: c, target: t, reply: string(o.Reply), head: o.Head}
 	e, err := p.read(o)
-	err = cmp.Or(err, c.charge(usage.Store, o))
+	err = cmp.Or(err, c.charge(quota.Store, o))
 	if t.passesFirst(o) {
-		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: foreign.PassedHeader})
+		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: importnames.PassedHeader})
 	}
 	if err == nil && c.server.cutOff.Load() {
 		if _, here := c.server.node.Leader(t.stream.ID); !here {

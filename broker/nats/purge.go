@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -64,7 +64,7 @@ func (q *call) deleteMessage() (any, error) {
 		return nil, jsapi.Refuse(500, 10057, "message delete not permitted")
 	}
 	var missing error
-	err = s.held.Look(func(x *index.Index) {
+	err = s.held.Look(func(x *subjectindex.Index) {
 		if r.Seq == 0 || r.Seq > x.Next {
 			missing = jsapi.Refuse(500, 10057, "no message found: the stream has had the sequences up to %d", x.Next)
 		} else if x.At(r.Seq-1) == 0 {
@@ -111,7 +111,7 @@ func (q *call) purgeStream() (any, error) {
 func (s *stream) purge(log Log, r *jsapi.PurgeRequest) (purged uint64, err error) {
 	var below uint64
 	var matching []uint64
-	err = s.held.Look(func(x *index.Index) {
+	err = s.held.Look(func(x *subjectindex.Index) {
 		if below = x.Next; r.Seq > 0 {
 			below = min(below, r.Seq-1)
 		}
@@ -142,7 +142,7 @@ func (s *stream) purge(log Log, r *jsapi.PurgeRequest) (purged uint64, err error
 	if err != nil {
 		return 0, err
 	}
-	return purged, s.held.Look(func(x *index.Index) {
+	return purged, s.held.Look(func(x *subjectindex.Index) {
 		for _, at := range matching {
 			x.Hide(at)
 		}

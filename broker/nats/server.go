@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -34,11 +34,11 @@ type Server struct {
 	cutOff atomic.Bool // see SetCutOff
 	router router
 	roster *roster.Roster
-	usage  *usage.Book
+	usage  *quota.Book
 	done   sync.WaitGroup
 
-	memory    *quota.Memory
-	consumers *quota.Account // one for all, so that together they leave room for other clients
+	memory    *memory.Memory
+	consumers *memory.Account // one for all, so that together they leave room for other clients
 
 	self  discovery.Self
 	quiet context.Context // ends after ctx, when the consumers have told their clients
@@ -63,7 +63,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
-	s.memory, s.roster, s.usage = quota.Of(node), roster.Of(node), usage.Of(node)
+	s.memory, s.roster, s.usage = memory.Of(node), roster.Of(node), quota.Of(node)
 	s.consumers = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -17,14 +17,14 @@ import (
 type stream struct {
 	server *Server
 	log    Log
-	held   *held.Stream
+	held   *streamrules.Stream
 	// followed is set if this node was seen to follow. Then its consumers end, and the node makes another stream when it leads.
 	followed atomic.Bool
 
 	settings atomic.Pointer[target] // see config
 
-	mu        *sync.Mutex  // that of held; guards the fields below
-	index     *index.Index // that of held
+	mu        *sync.Mutex         // that of held; guards the fields below
+	index     *subjectindex.Index // that of held
 	consumers map[string]*consumer
 
 	tending atomic.Bool // tend runs
@@ -84,8 +84,8 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if known != nil {
 		s.done.Go(known.held.Close)
 	}
-	store, _ := log.(held.Store)
-	now := &stream{server: s, log: log, held: held.Open(heldLog{log}, store, s.memory.Index.Open())}
+	store, _ := log.(streamrules.Store)
+	now := &stream{server: s, log: log, held: streamrules.Open(heldLog{log}, store, s.memory.Index.Open())}
 	now.mu, now.index = &now.held.Mu, now.held.Index
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
@@ -147,7 +147,7 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	}
 	recovered := s.log.Stream().Partitions[0].Span(start, end) < end-start // the offsets do not tell how many records there are
 	if rules := s.held.Rules(); recovered || s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
-		err := s.held.Look(func(x *index.Index) {
+		err := s.held.Look(func(x *subjectindex.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
 			out.Subjects = len(x.ByName)
 			out.NumDeleted = int(end - first - x.Seen)
@@ -160,7 +160,7 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 				return
 			}
 			out.BySubject = make(map[string]uint64)
-			x.Each(index.NewSelection(filter), func(s *index.Subject) { out.BySubject[s.Name] = s.Count })
+			x.Each(subjectindex.NewSelection(filter), func(s *subjectindex.Subject) { out.BySubject[s.Name] = s.Count })
 		})
 		if err != nil {
 			return out, err

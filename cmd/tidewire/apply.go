@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -51,11 +51,11 @@ type appliedJSON struct {
 }
 
 type changeJSON struct {
-	Action   string            `json:"action" doc:"create, change or remove"`
-	Kind     string            `json:"kind" doc:"stream, consumer, rule or quota"`
-	Name     string            `json:"name" doc:"its name; for a rule, the rule as the file has it"`
-	Settings []plan.Difference `json:"settings,omitempty" doc:"the settings that the change sets"`
-	Warning  string            `json:"warning,omitempty" doc:"what the change loses or risks; the command asks before such a change"`
+	Action   string                 `json:"action" doc:"create, change or remove"`
+	Kind     string                 `json:"kind" doc:"stream, consumer, rule or quota"`
+	Name     string                 `json:"name" doc:"its name; for a rule, the rule as the file has it"`
+	Settings []applyplan.Difference `json:"settings,omitempty" doc:"the settings that the change sets"`
+	Warning  string                 `json:"warning,omitempty" doc:"what the change loses or risks; the command asks before such a change"`
 }
 
 // applyFlags are the flags of apply.
@@ -106,7 +106,7 @@ func (a *app) applyCommand() *cobra.Command {
 const notApplied = "nothing was changed"
 
 // readWanted reads the file called name, or standard input for -.
-func (a *app) readWanted(name string) (want *plan.File, err error) {
+func (a *app) readWanted(name string) (want *applyplan.File, err error) {
 	wrong := func(err error) error {
 		return &problem.Error{ID: explain.WrongFile, What: notApplied, Err: err, Code: problem.ExitConfig}
 	}
@@ -121,9 +121,9 @@ func (a *app) readWanted(name string) (want *plan.File, err error) {
 		defer file.Close()
 		in = file
 	}
-	b, err := io.ReadAll(io.LimitReader(in, plan.MaxFileBytes+1))
+	b, err := io.ReadAll(io.LimitReader(in, applyplan.MaxFileBytes+1))
 	if err == nil {
-		want, err = plan.Parse(name, b)
+		want, err = applyplan.Parse(name, b)
 	}
 	if err != nil {
 		return nil, wrong(err)
@@ -132,7 +132,7 @@ func (a *app) readWanted(name string) (want *plan.File, err error) {
 }
 
 // apply plans the changes, checks them, asks, and makes them.
-func (cn *connection) apply(c *cobra.Command, v *view, want *plan.File, f *applyFlags) error {
+func (cn *connection) apply(c *cobra.Command, v *view, want *applyplan.File, f *applyFlags) error {
 	a, ctx := cn.app, c.Context()
 	steps, notes, err := cn.planned(ctx, want, f.prune)
 	if err != nil {
@@ -195,9 +195,9 @@ func (cn *connection) apply(c *cobra.Command, v *view, want *plan.File, f *apply
 
 // writeChanges writes changes as a diff.
 func writeChanges(w io.Writer, changes []changeJSON) {
-	signs := map[plan.Action]string{plan.Create: "+", plan.Change: "~", plan.Remove: "-"}
+	signs := map[applyplan.Action]string{applyplan.Create: "+", applyplan.Change: "~", applyplan.Remove: "-"}
 	for _, c := range changes {
-		fmt.Fprintf(w, "%s %s %s\n", signs[plan.Action(c.Action)], c.Kind, prose.Printable(c.Name))
+		fmt.Fprintf(w, "%s %s %s\n", signs[applyplan.Action(c.Action)], c.Kind, prose.Printable(c.Name))
 		for _, d := range c.Settings {
 			if d.From != "" {
 				d.To = d.From + " → " + d.To

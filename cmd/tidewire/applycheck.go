@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/impact"
-	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -22,7 +22,7 @@ import (
 )
 
 // planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
-func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) (steps []plan.Step, notes []string, err error) {
+func (cn *connection) planned(ctx context.Context, want *applyplan.File, prune bool) (steps []applyplan.Step, notes []string, err error) {
 	now, err := cn.present(ctx, notApplied, want.Has, func(st *adminv1.Stream) bool { return prune || want.Reads(st) })
 	if err != nil {
 		return nil, nil, err
@@ -32,7 +32,7 @@ func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) 
 			return nil, nil, err
 		}
 	}
-	p, err := plan.Make(want, now, prune)
+	p, err := applyplan.Make(want, now, prune)
 	if err != nil {
 		return nil, nil, &problem.Error{ID: explain.CannotApply, What: notApplied, Err: err}
 	}
@@ -48,11 +48,11 @@ func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) 
 }
 
 // checkTogether returns an error if a node is too old for a quota or a rule of the steps, or if their new streams together exceed a quota of the user.
-func (cn *connection) checkTogether(ctx context.Context, steps []plan.Step) error {
-	newFormat := slices.IndexFunc(steps, func(s plan.Step) bool {
-		return s.Action != plan.Remove && (s.Kind == plan.KindQuota || s.Kind == plan.KindRule && len(s.Rule.Filters()) > 1)
+func (cn *connection) checkTogether(ctx context.Context, steps []applyplan.Step) error {
+	newFormat := slices.IndexFunc(steps, func(s applyplan.Step) bool {
+		return s.Action != applyplan.Remove && (s.Kind == applyplan.KindQuota || s.Kind == applyplan.KindRule && len(s.Rule.Filters()) > 1)
 	})
-	creates := slices.ContainsFunc(steps, func(s plan.Step) bool { return s.Kind == plan.KindStream && s.Action == plan.Create })
+	creates := slices.ContainsFunc(steps, func(s applyplan.Step) bool { return s.Kind == applyplan.KindStream && s.Action == applyplan.Create })
 	if newFormat < 0 && !creates {
 		return nil
 	}
@@ -73,11 +73,11 @@ func (cn *connection) checkTogether(ctx context.Context, steps []plan.Step) erro
 		return &problem.Error{ID: explain.Wire(4), What: refused(&steps[newFormat]), Err: errors.New(got.Unsupported)}
 	}
 	for _, q := range got.Quotas {
-		over, limit := plan.OverQuota(steps, q)
+		over, limit := applyplan.OverQuota(steps, q)
 		if over == nil || !got.Enforced {
 			continue
 		}
-		var now plan.State // an administrator also sees the quotas of others
+		var now applyplan.State // an administrator also sees the quotas of others
 		if err := cn.access(ctx, notApplied, func(ctx context.Context, s adminv1.AccessServiceClient) error { return cn.readRules(ctx, s, &now) }); err != nil {
 			return err
 		}
@@ -90,28 +90,28 @@ func (cn *connection) checkTogether(ctx context.Context, steps []plan.Step) erro
 }
 
 // refused begins the error for a step that the cluster would refuse.
-func refused(s *plan.Step) string {
+func refused(s *applyplan.Step) string {
 	return fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
 }
 
 // keepOthers notes in now.Keep the streams and consumers that the file lacks and that the user may not remove. A team also sees those
 // of other teams if it may read some of their subjects.
-func (cn *connection) keepOthers(ctx context.Context, want *plan.File, now *plan.State) (notes []string, err error) {
-	keep := func(t plan.Thing, err error) error {
+func (cn *connection) keepOthers(ctx context.Context, want *applyplan.File, now *applyplan.State) (notes []string, err error) {
+	keep := func(t applyplan.Thing, err error) error {
 		if status.Code(err) != codes.PermissionDenied {
 			return err
 		}
 		now.Keep[t], notes = true, append(notes, t.String()+" stays: you may not remove it")
 		return nil
 	}
-	for _, t := range plan.Lacking(want, now) {
+	for _, t := range applyplan.Lacking(want, now) {
 		switch t.Kind {
-		case plan.KindStream:
+		case applyplan.KindStream:
 			err = cn.admin(ctx, notApplied, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 				_, err := s.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: t.Name, ValidateOnly: true})
 				return keep(t, err)
 			})
-		case plan.KindConsumer:
+		case applyplan.KindConsumer:
 			err = cn.consumers(ctx, notApplied, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 				// DeleteConsumer has no validate_only. Moving a consumer needs the same rights.
 				_, err := s.SeekConsumer(ctx, &adminv1.SeekConsumerRequest{Consumer: t.Name, To: &adminv1.SeekConsumerRequest_Next{Next: true}, ValidateOnly: true})
@@ -127,38 +127,38 @@ func (cn *connection) keepOthers(ctx context.Context, want *plan.File, now *plan
 
 // checkStep returns an error if the cluster would refuse a step, as far as it can tell before. Otherwise it returns what the step loses
 // or risks, or "". earlier are the steps that come before it.
-func (cn *connection) checkStep(ctx context.Context, s *plan.Step, earlier []plan.Step, protected bool) (warning string, err error) {
+func (cn *connection) checkStep(ctx context.Context, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
 	what := refused(s)
 	switch {
-	case s.Kind == plan.KindStream:
+	case s.Kind == applyplan.KindStream:
 		return cn.checkStream(ctx, what, s, earlier, protected)
-	case s.Kind == plan.KindConsumer && s.Action == plan.Remove:
+	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
 		for _, c := range s.Removed {
 			warning += "Its positions are lost. " + consumerUse(c) + "\n"
 		}
 		return strings.TrimSpace(warning), nil
-	case s.Kind == plan.KindConsumer:
+	case s.Kind == applyplan.KindConsumer:
 		return consumerRisks(s), cn.mayUse(ctx, what, s)
-	case s.Kind == plan.KindRule && s.Action == plan.Remove:
+	case s.Kind == applyplan.KindRule && s.Action == applyplan.Remove:
 		return "The rights of clients change at once.", nil
-	case s.Action == plan.Remove:
+	case s.Action == applyplan.Remove:
 		return "Its limits end at once.", nil
 	}
 	return "", nil
 }
 
-func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step, earlier []plan.Step, protected bool) (warning string, err error) {
+func (cn *connection) checkStream(ctx context.Context, what string, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
 	var now *adminv1.Stream
 	var work *adminv1.Work
 	err = cn.admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
 		if s.OldStream != nil {
 			got, err := api.GetStream(ctx, &adminv1.GetStreamRequest{Id: s.OldStream.Id})
-			if now = got.GetStream(); err != nil || s.Action == plan.Remove {
+			if now = got.GetStream(); err != nil || s.Action == applyplan.Remove {
 				return err
 			}
 		}
 		work, err = putStream(ctx, api, s, "")
-		raised := len(earlier) > 0 && earlier[0].Kind == plan.KindQuota
+		raised := len(earlier) > 0 && earlier[0].Kind == applyplan.KindQuota
 		if s.Follows && hasCode(err, wire.CodeSubjectOverlap) || raised && hasCode(err, wire.CodeLimit) {
 			return nil // an earlier step removes the cause
 		}
@@ -167,11 +167,11 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 	if err != nil {
 		return "", err
 	}
-	if s.Action == plan.Create {
+	if s.Action == applyplan.Create {
 		return cn.hidesDeleted(ctx, what, s.Name)
 	}
 	st := fromAdmin(now)
-	if s.Action == plan.Remove {
+	if s.Action == applyplan.Remove {
 		warning = removedRecords(&st, archivedText(now), false)
 		if len(s.Consumers) > 0 {
 			warning = strings.TrimSpace(warning) + "\nThe positions of these consumers go with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
@@ -208,7 +208,7 @@ func (cn *connection) hidesDeleted(ctx context.Context, what, name string) (warn
 }
 
 // consumerRisks says what new settings of a consumer can lose.
-func consumerRisks(s *plan.Step) string {
+func consumerRisks(s *applyplan.Step) string {
 	old, c := s.OldConsumer, &s.Consumer
 	var risks []string
 	if old == nil {
@@ -225,7 +225,7 @@ func consumerRisks(s *plan.Step) string {
 }
 
 // mayUse returns an error if the user lacks a right that the consumer needs before or after the step.
-func (cn *connection) mayUse(ctx context.Context, what string, s *plan.Step) error {
+func (cn *connection) mayUse(ctx context.Context, what string, s *applyplan.Step) error {
 	return cn.adminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
 			_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: s.Consumer.Filter, DeadLetter: dead})

@@ -12,40 +12,40 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // makeStep makes one change. what begins its error.
-func (cn *connection) makeStep(ctx context.Context, what string, s *plan.Step) error {
+func (cn *connection) makeStep(ctx context.Context, what string, s *applyplan.Step) error {
 	request := rand.Text()
 	switch {
-	case s.Kind == plan.KindStream:
+	case s.Kind == applyplan.KindStream:
 		return cn.admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
-			if s.Action == plan.Remove {
+			if s.Action == applyplan.Remove {
 				_, err = api.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: s.Name, Etag: s.OldStream.Etag, RequestId: request})
 			} else {
 				_, err = putStream(ctx, api, s, request)
 			}
 			return err
 		})
-	case s.Kind == plan.KindConsumer && s.Action == plan.Remove:
+	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
 		return cn.consumers(ctx, what, func(ctx context.Context, api adminv1.ConsumerServiceClient) error {
 			_, err := api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: s.Name})
 			return err
 		})
-	case s.Kind == plan.KindConsumer:
+	case s.Kind == applyplan.KindConsumer:
 		return cn.call(ctx, func(ctx context.Context, cl *client.Client) error {
 			if err := putConsumer(ctx, cl, s); err != nil {
 				return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: cn.blamed(err)}
 			}
 			return nil
 		})
-	case s.Kind == plan.KindRule:
+	case s.Kind == applyplan.KindRule:
 		return cn.access(ctx, what, func(ctx context.Context, api adminv1.AccessServiceClient) (err error) {
-			if s.Action == plan.Remove {
+			if s.Action == applyplan.Remove {
 				_, err = api.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: s.Rule.ID})
 				return err
 			}
@@ -60,13 +60,13 @@ func (cn *connection) makeStep(ctx context.Context, what string, s *plan.Step) e
 	return cn.quotas(ctx, what, func(ctx context.Context, api adminv1.QuotaServiceClient) error { return putQuota(ctx, api, s.Quota) })
 }
 
-func maskOf(s *plan.Step) *fieldmaskpb.FieldMask { return &fieldmaskpb.FieldMask{Paths: s.Mask} }
+func maskOf(s *applyplan.Step) *fieldmaskpb.FieldMask { return &fieldmaskpb.FieldMask{Paths: s.Mask} }
 
 // putStream creates or changes a stream. request makes the call safe to repeat. Without it, the node only checks the change. A change
 // names only the fields that differ, so the stream keeps what a file does not describe.
-func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *plan.Step, request string) (*adminv1.Work, error) {
+func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applyplan.Step, request string) (*adminv1.Work, error) {
 	check := request == ""
-	if s.Action == plan.Change {
+	if s.Action == applyplan.Change {
 		got, err := api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: maskOf(s), RemoveSubjects: true, ValidateOnly: check, RequestId: request})
 		return got.GetWork(), err
 	}
@@ -83,12 +83,12 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *plan.Ste
 }
 
 // putConsumer creates or changes a consumer. It joins the consumer with its settings, and leaves without finishing a record.
-func putConsumer(ctx context.Context, cl *client.Client, s *plan.Step) (err error) {
+func putConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
 	c, start := s.Consumer, client.FromFirst()
-	if c.FromNext && s.Action == plan.Create {
+	if c.FromNext && s.Action == applyplan.Create {
 		start = client.FromNext()
 	}
-	if s.Action == plan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
+	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
 		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
 	}
 	var member io.Closer

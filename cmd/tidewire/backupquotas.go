@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/backup"
-	"github.com/tidewire/tidewire/internal/plan"
+	"github.com/tidewire/tidewire/internal/applyplan"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -20,7 +20,7 @@ func listQuotas(ctx context.Context, s adminv1.QuotaServiceClient) (all []auth.Q
 		return nil, nil
 	}
 	for _, q := range got.GetQuotas() {
-		all = append(all, auth.Quota{Who: q.Who, Limits: plan.Amounts(q.Limits)})
+		all = append(all, auth.Quota{Who: q.Who, Limits: applyplan.Amounts(q.Limits)})
 	}
 	return all, err
 }

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -33,12 +33,12 @@ clients. A note on standard error names each of them.`,
 		Example: "  tidewire export > cluster.yaml\n  tidewire export --context staging | tidewire apply -f - --context test",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			all := map[plan.Kind]bool{plan.KindConsumer: true, plan.KindRule: true, plan.KindQuota: true}
+			all := map[applyplan.Kind]bool{applyplan.KindConsumer: true, applyplan.KindRule: true, applyplan.KindQuota: true}
 			now, err := cn.present(c.Context(), "nothing was exported", all, func(*adminv1.Stream) bool { return true })
 			if err != nil {
 				return err
 			}
-			file, notes := plan.Export(now)
+			file, notes := applyplan.Export(now)
 			for _, note := range notes {
 				fmt.Fprintln(a.err, "note: "+note)
 			}
@@ -52,14 +52,14 @@ clients. A note on standard error names each of them.`,
 
 // present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error. Only the streams
 // for which needed is true must tell their consumers.
-func (cn *connection) present(ctx context.Context, what string, kinds map[plan.Kind]bool, needed func(*adminv1.Stream) bool) (*plan.State, error) {
-	now := &plan.State{Keep: map[plan.Thing]bool{}}
+func (cn *connection) present(ctx context.Context, what string, kinds map[applyplan.Kind]bool, needed func(*adminv1.Stream) bool) (*applyplan.State, error) {
+	now := &applyplan.State{Keep: map[applyplan.Thing]bool{}}
 	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
 	err := cn.admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
 		now.Streams, _, err = confirmedStreams(ctx, s)
 		return err
 	})
-	if err == nil && kinds[plan.KindConsumer] {
+	if err == nil && kinds[applyplan.KindConsumer] {
 		err = cn.consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 			all, unanswered, err := listConsumers(ctx, s, true)
 			for _, st := range now.Streams {
@@ -73,10 +73,10 @@ func (cn *connection) present(ctx context.Context, what string, kinds map[plan.K
 			return err
 		})
 	}
-	if err == nil && (kinds[plan.KindRule] || kinds[plan.KindQuota]) {
+	if err == nil && (kinds[applyplan.KindRule] || kinds[applyplan.KindQuota]) {
 		err = cn.access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error { return cn.readRules(ctx, s, now) })
 	}
-	if err == nil && kinds[plan.KindQuota] {
+	if err == nil && kinds[applyplan.KindQuota] {
 		err = cn.quotas(ctx, what, func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
 			now.Quotas, err = listQuotas(ctx, s)
 			return err
@@ -86,7 +86,7 @@ func (cn *connection) present(ctx context.Context, what string, kinds map[plan.K
 }
 
 // readRules sets the rules and the user of now, if the user may see the rules.
-func (cn *connection) readRules(ctx context.Context, s adminv1.AccessServiceClient, now *plan.State) error {
+func (cn *connection) readRules(ctx context.Context, s adminv1.AccessServiceClient, now *applyplan.State) error {
 	got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
 	if status.Code(err) == codes.PermissionDenied {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -49,8 +49,8 @@ type quotaLimitJSON struct {
 }
 
 func toQuotaJSON(q *adminv1.Quota) quotaJSON {
-	out, used := quotaJSON{Who: q.Who, Limits: []quotaLimitJSON{}}, plan.Amounts(q.Used)
-	for i, n := range plan.Amounts(q.Limits) {
+	out, used := quotaJSON{Who: q.Who, Limits: []quotaLimitJSON{}}, applyplan.Amounts(q.Used)
+	for i, n := range applyplan.Amounts(q.Limits) {
 		if n == 0 {
 			continue
 		}
@@ -75,10 +75,10 @@ func (q quotaJSON) String() string {
 // text returns n with the unit of the limit.
 func (l quotaLimitJSON) text(n uint64) string {
 	text := prose.Count(n)
-	if plan.CountsBytes(l.kind) {
+	if applyplan.CountsBytes(l.kind) {
 		text = prose.Size(n)
 	}
-	if plan.IsRate(l.kind) {
+	if applyplan.IsRate(l.kind) {
 		text += "/s"
 	}
 	return text
@@ -131,11 +131,11 @@ func (f *limitFlag) String() string {
 	if !f.given {
 		return ""
 	}
-	return plan.LimitText(f.kind, f.value)
+	return applyplan.LimitText(f.kind, f.value)
 }
 
 func (f *limitFlag) Set(s string) (err error) {
-	f.value, err = plan.ParseLimit(f.kind, s)
+	f.value, err = applyplan.ParseLimit(f.kind, s)
 	f.given = true
 	return err
 }
@@ -180,7 +180,7 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 				if err != nil {
 					return err
 				}
-				enforced, q.Limits = got.Enforced, plan.Amounts(quotaOf(got.Quotas, q.Who).GetLimits())
+				enforced, q.Limits = got.Enforced, applyplan.Amounts(quotaOf(got.Quotas, q.Who).GetLimits())
 				for l, f := range flags {
 					if f.given {
 						q.Limits[l] = f.value
@@ -192,7 +192,7 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 				return err
 			}
 			a.noteNoQuotas(enforced)
-			out := toQuotaJSON(plan.QuotaMessage(q))
+			out := toQuotaJSON(applyplan.QuotaMessage(q))
 			return v.print(out, func() {
 				if len(out.Limits) == 0 {
 					fmt.Fprintf(a.out, "%s has no quota\n", q.Who)
@@ -227,7 +227,7 @@ func putQuota(ctx context.Context, s adminv1.QuotaServiceClient, q auth.Quota) (
 	if q.Limits == (auth.Amounts{}) {
 		_, err = s.RemoveQuota(ctx, &adminv1.RemoveQuotaRequest{Who: q.Who})
 	} else {
-		_, err = s.SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: plan.QuotaMessage(q)})
+		_, err = s.SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: applyplan.QuotaMessage(q)})
 	}
 	return err
 }

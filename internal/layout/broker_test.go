@@ -17,8 +17,15 @@ import (
 const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
-var parts = []string{"quota", "coordinator", "sys", "filecache", "sniff", "httprules", "roster", "usage", "index", "held", "scope", "external", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
-	"port", "native", "gateway", "httpapi", "kafka", "manage", "node", "sim", "sim/run", "nodetest", "doors"}
+var parts = []string{
+	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "consumerauth", "external",
+	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
+	"frontend/native",
+	"gateway",
+	"frontend/httpapi",
+	"frontend/kafka/coordinator", "frontend/kafka",
+	"manage", "node", "sim", "sim/run", "nodetest", "frontend/conformance",
+}
 
 func TestOrderOfBroker(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {
@@ -30,7 +37,7 @@ func TestOrderOfBroker(t *testing.T) {
 		for _, imported := range p.Imports {
 			other, ours := strings.CutPrefix(imported, brokerParts)
 			switch {
-			case strings.Contains(imported, "/gnet") && !strings.HasSuffix(imported, "/pool/byteslice") && name != "native":
+			case strings.Contains(imported, "/gnet") && !strings.HasSuffix(imported, "/pool/byteslice") && name != "frontend/native":
 				t.Errorf("%s imports %s: only native runs event loops", p.ImportPath, imported)
 			case !ours:
 			case other == "nodetest":
@@ -43,7 +50,7 @@ func TestOrderOfBroker(t *testing.T) {
 }
 
 // doors serve clients. The engine and replica.Reader decide for them, so they must not reach a log by themselves.
-var doors = []string{"internal/native", "internal/gateway", "internal/httpapi", "internal/kafka", "nats", "logapi", "admin", "console", "web"}
+var doors = []string{"internal/frontend", "internal/gateway", "nats", "logapi", "admin", "console", "web"}
 
 func TestDoorsReachNoLog(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {
@@ -96,7 +103,7 @@ func TestSizesInBroker(t *testing.T) {
 			source, file := parse(t, filepath.Join(p.Dir, name))
 			lines += bytes.Count(source, []byte("\n"))
 			for typ, fields := range structsOf(file) {
-				if fields > mostFields && p.ImportPath+"."+typ != brokerParts+"base.Config" { // its fields are promised
+				if fields > mostFields && p.ImportPath+"."+typ != brokerParts+"env.Config" { // its fields are promised
 					t.Errorf("%s.%s has %d fields, more than %d: is there a second concept in it?", p.ImportPath, typ, fields, mostFields)
 				}
 			}

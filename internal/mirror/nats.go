@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -175,7 +175,7 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 			return nil
 		}
 		var headers []wire.Header
-		for _, h := range foreign.NATSHeaders(m.Hdrs) {
+		for _, h := range importnames.NATSHeaders(m.Hdrs) {
 			headers = append(headers, wire.Header{Name: []byte(h.Name), Value: h.Value})
 		}
 		run, err := runOf(m.Seq, m.Time, m.Subject, headers, m.Data)
@@ -228,7 +228,7 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, Consumer{Name: foreign.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
+			all = append(all, Consumer{Name: importnames.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
 		}
 		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
 			return all, nil

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -102,6 +102,6 @@ func (c *Consumer) Rename(r Renaming) error {
 		config["filter_subjects"] = c.Config.Filters
 	}
 	b, err := json.Marshal(note)
-	c.Name, c.Note = foreign.ConsumerName(r.To, name), name+" "+string(b)
+	c.Name, c.Note = importnames.ConsumerName(r.To, name), name+" "+string(b)
 	return err
 }

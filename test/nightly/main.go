@@ -147,7 +147,7 @@ func plan(o options) ([]step, error) {
 	// FuzzConnection gets more time than the others, since a connection has more states than a decoder. Its two workers wait a fifth of the
 	// time, so 40 minutes take about an hour of CPU.
 	steps = append(steps, step{name: "fuzz FuzzConnection", args: []string{"go", "test", "-run", "^$", "-fuzz", "^FuzzConnection$",
-		"-fuzztime", o.connection.String(), "-parallel", "2", "./broker/internal/native"}})
+		"-fuzztime", o.connection.String(), "-parallel", "2", "./broker/internal/frontend/native"}})
 	return steps, err
 }
 

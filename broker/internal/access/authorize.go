@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,7 +19,7 @@ import (
 
 // Guard decides who a client is and what it may do.
 type Guard struct {
-	*base.Env
+	*env.Env
 
 	refreshing   sync.Mutex // held by RefreshCerts; guards refreshError
 	refreshError string     // the error that the log has already
@@ -31,8 +31,8 @@ type Guard struct {
 }
 
 // New returns the Guard of a node. It starts nothing.
-func New(env *base.Env) *Guard {
-	return &Guard{Env: env}
+func New(nodeEnv *env.Env) *Guard {
+	return &Guard{Env: nodeEnv}
 }
 
 // Rules is who may do what, as the catalog said at one time. It never changes.

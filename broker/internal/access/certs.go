@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -28,7 +28,7 @@ func (gd *Guard) OpenCerts() (err error) {
 		return err // the data directory belongs to another user
 	}
 	if err := ca.EnsureNode(path, cfg.Hosts()); err != nil {
-		return base.CertsError(err)
+		return env.CertsError(err)
 	}
 	if gd.Certs, err = creds.Open(path, creds.Node); err != nil {
 		gd.Certs = nil
@@ -36,7 +36,7 @@ func (gd *Guard) OpenCerts() (err error) {
 			gd.Log.Warn("the node asks for new certificates with its token", zap.Error(err))
 			return nil // GetCerts does it
 		}
-		return base.CertsError(err)
+		return env.CertsError(err)
 	}
 	for _, file := range gd.Certs.Exposed() {
 		gd.Log.Warn("every user of this machine can read a secret file: take that right from others with chmod", zap.String("file", file))
@@ -59,11 +59,11 @@ func readSecret(dir string) (string, error) {
 		b, err = plaintext.Decode(b)
 	}
 	secret := strings.TrimSpace(string(b))
-	if err == nil && len(secret) < base.MinSecret {
-		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), base.MinSecret)
+	if err == nil && len(secret) < env.MinSecret {
+		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), env.MinSecret)
 	}
 	if err != nil {
-		return "", base.CertsError(err)
+		return "", env.CertsError(err)
 	}
 	return secret, nil
 }

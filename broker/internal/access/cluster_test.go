@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -78,15 +78,15 @@ func TestNoOldRules(t *testing.T) {
 	AddRules(t, nodes[0], Allow("ops", auth.RightAdmin, ">"))
 	RemoveRules(t, nodes[0], auth.DefaultRules()) // the client admin may do nothing from now on
 	certs := ca.Node("n4")
-	joined := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() })
+	joined := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() })
 	for name, want := range map[string]wire.Code{"admin": wire.CodeDenied, "ops": 0} {
 		if code := ConnectTLS(t, joined, ca.Client(name)).Ask(&wire.CreateStream{Name: "by-" + name, Partitions: 1}); code != want {
 			t.Errorf("%s at the node that has joined: %v", name, code)
 		}
 	}
-	env := base.New(t.Context(), joined.Host, *joined.Config(), base.Version)
-	env.Certs, env.Clustered, env.Catalog, env.CatalogOpen = joined.Certs, true, joined.Catalog, joined.CatalogOpen
-	starting := access.New(env)
+	nodeEnv := env.New(t.Context(), joined.Host, *joined.Config(), env.Version)
+	nodeEnv.Certs, nodeEnv.Clustered, nodeEnv.Catalog, nodeEnv.CatalogOpen = joined.Certs, true, joined.Catalog, joined.CatalogOpen
+	starting := access.New(nodeEnv)
 	starting.AccessChanged() // as open calls it
 	ops := &auth.Identity{Name: "ops", Method: "certificate"}
 	if err := starting.Authorize(new(access.Answers), ops, auth.ReloadConfig, ""); err != access.ErrNoRules {

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -20,10 +20,10 @@ var placeholder = regexp.MustCompile(strings.Join([]string{
 
 // Placeholders returns an error for each secret of a configuration that is an unexpanded placeholder. Everybody who has
 // seen the template knows such a secret. The errors do not repeat it.
-func Placeholders(cfg *base.Config) (found []*base.FieldError) {
+func Placeholders(cfg *env.Config) (found []*env.FieldError) {
 	check := func(field, name, secret string) {
 		if placeholder.MatchString(strings.Trim(secret, "\"' \t\r\n")) {
-			found = append(found, &base.FieldError{Field: field,
+			found = append(found, &env.FieldError{Field: field,
 				Reason: name + " is an unexpanded placeholder: Tidewire expands no variables, so give the value itself"})
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -25,7 +25,7 @@ func TestPlaceholderSpellings(t *testing.T) {
 			"$2b$12$R9h/cIPz0gi.URNNX3kh2O", "a{b}c%d%e<f>g${", "/run/secrets/token"},
 	} {
 		for _, secret := range secrets {
-			if got := access.Placeholders(&base.Config{Secret: secret}); len(got) != want {
+			if got := access.Placeholders(&env.Config{Secret: secret}); len(got) != want {
 				t.Errorf("%q: %v", secret, got)
 			}
 		}
@@ -39,7 +39,7 @@ func TestPlaceholderStopsOnlyANewNode(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(certs, creds.SecretFile), []byte(secret+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, cfg := range []base.Config{{Secret: secret}, {Token: secret}, {Certs: certs}} {
+	for _, cfg := range []env.Config{{Secret: secret}, {Token: secret}, {Certs: certs}} {
 		cfg.DataDir, cfg.Address = dir, "127.0.0.1:0"
 		if said := Refused(t, cfg).Error(); !strings.Contains(said, "unexpanded placeholder") || strings.Contains(said, secret) {
 			t.Error(said)
@@ -47,7 +47,7 @@ func TestPlaceholderStopsOnlyANewNode(t *testing.T) {
 	}
 	StopNode(t, StartNode(t, dir))
 	core, logs := observer.New(zap.WarnLevel)
-	StartNode(t, dir, func(c *base.Config) { c.Secret, c.Logger = secret, zap.New(core) })
+	StartNode(t, dir, func(c *env.Config) { c.Secret, c.Logger = secret, zap.New(core) })
 	if logs.FilterMessageSnippet("unexpanded placeholder").Len() != 1 {
 		t.Errorf("an existing node logs %v", logs.All())
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -18,7 +18,7 @@ func revoked(a *cluster.Access, id *auth.Identity) error {
 		return nil
 	}
 	if id.Node { // for other nodes, CodeAuth means that the secrets differ
-		return &wire.Error{Code: wire.CodeDenied, Value: base.DeniedRevoked, Message: fmt.Sprintf("the certificate of the node %s was revoked on %s UTC: it needs one with a new key, "+
+		return &wire.Error{Code: wire.CodeDenied, Value: env.DeniedRevoked, Message: fmt.Sprintf("the certificate of the node %s was revoked on %s UTC: it needs one with a new key, "+
 			"from `tidewire cert node`, or from a token after its old certificates are deleted", id.Name, time.UnixMilli(r.Time).UTC().Format(time.DateTime))}
 	}
 	return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the certificate of %s was revoked on %s UTC: it needs one with a new key, from `tidewire cert client`",

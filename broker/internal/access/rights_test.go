@@ -20,7 +20,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -206,7 +206,7 @@ func TestOpenNodeDecidesWithoutAllocating(t *testing.T) {
 func TestAuditLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	ca := NewCA(t)
-	n := StartSecure(t, ca, func(c *base.Config) { c.AuditLog = path })
+	n := StartSecure(t, ca, func(c *env.Config) { c.AuditLog = path })
 	admin, guest := ConnectTLS(t, n, ca.Client("admin")), ConnectTLS(t, n, ca.Client("guest"))
 	admin.Create(wire.CreateStream{Name: "orders", Partitions: 1})
 	if code := guest.Ask(&wire.DeleteStream{Name: "orders"}); code != wire.CodeDenied {
@@ -261,7 +261,7 @@ func TestAuditThatHangs(t *testing.T) {
 // Without a file, the lines go to the log, whatever its level and its sampling are. In a flood, each refusal has a line or is counted in one.
 func TestAuditLeavesNothingOut(t *testing.T) {
 	core, logged := observer.New(zap.ErrorLevel)
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Logger = zap.New(zapcore.NewSamplerWithOptions(core, time.Hour, 1, 0)) })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Logger = zap.New(zapcore.NewSamplerWithOptions(core, time.Hour, 1, 0)) })
 	const acts, refusals = 2 * access.AuditQueue, 20_000
 	for i := range refusals {
 		id := &auth.Identity{Name: fmt.Sprint("client", i%300)}
@@ -297,7 +297,7 @@ func (o onlyOrders) Authorize(id *auth.Identity, action auth.Action, resource []
 // The Authorizer of a program goes before the rules. It does not have to know that nodes are no clients.
 func TestAuthorizerWithCertificates(t *testing.T) {
 	ca := NewCA(t)
-	n := StartSecure(t, ca, func(c *base.Config) { c.Authorizer = onlyOrders{t} })
+	n := StartSecure(t, ca, func(c *env.Config) { c.Authorizer = onlyOrders{t} })
 	p := ConnectTLS(t, n, ca.Client("guest"))
 	p.Create(wire.CreateStream{Name: "orders", Partitions: 1})
 	corr, _ := p.Open(p.StreamOf("orders.new"), wire.Open{})

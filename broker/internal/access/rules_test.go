@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -48,7 +48,7 @@ func TestAccessServiceErrors(t *testing.T) {
 
 func TestTokenInPlaceOfAName(t *testing.T) {
 	audit := filepath.Join(t.TempDir(), "audit")
-	a := Administer(t, StartNode(t, t.TempDir(), func(c *base.Config) { c.AuditLog = audit }))
+	a := Administer(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.AuditLog = audit }))
 	access, quotas, token := adminv1.NewAccessServiceClient(a.Conn), adminv1.NewQuotaServiceClient(a.Conn), creds.NewToken(creds.Fingerprint{})
 	refused := func(_ any, err error) {
 		t.Helper()

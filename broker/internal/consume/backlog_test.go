@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -13,7 +13,7 @@ import (
 
 // Metrics say what each consumer has left, and how many records it has lost to retention.
 func TestBacklogMetrics(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MetricStreams = 2 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MetricStreams = 2 })
 	p := ConnectConsumer(t, n)
 	st := p.StreamOf("orders")
 	p.Fill(st, 0, Values("orders", 10, "%d"))

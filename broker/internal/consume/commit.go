@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -43,17 +43,17 @@ type offsetRequest struct {
 	Reads     []string `json:",omitempty"` // the subjects of the stream
 
 	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has another one.
-	Judged *scope.Consumer `json:",omitempty"`
+	Judged *consumerauth.Consumer `json:",omitempty"`
 }
 
 // offsetAnswer answers an offsetRequest.
 type offsetAnswer struct {
-	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
-	Offset   uint64          `json:",omitempty"`
-	Metadata []byte          `json:",omitempty"`
-	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged
-	Changed  string          `json:",omitempty"` // see commitOffsetLocked
-	Err      *wire.Error     `json:",omitempty"`
+	Has      *consumerauth.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
+	Offset   uint64                 `json:",omitempty"`
+	Metadata []byte                 `json:",omitempty"`
+	Done     bool                   `json:",omitempty"` // false without Err: Has is not what was judged
+	Changed  string                 `json:",omitempty"` // see commitOffsetLocked
+	Err      *wire.Error            `json:",omitempty"`
 }
 
 // lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
@@ -128,7 +128,7 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		return errRestoring(st)
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
 		return errTaken(r.Name)
-	case c != nil && !c.Committed && !base.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
+	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
 		return errTaken(r.Name)
 	case r.Action == fetchOffset:
 		if answer.Done = true; c != nil {
@@ -152,7 +152,7 @@ func errTaken(name string) error {
 // fitsCommit reports whether a commit leaves the settings of a consumer as they are. Its client reads the whole stream, and is no member that
 // keeps the consumer from expiring.
 func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
-	return c.Expire == 0 && base.CoversFilters(c.Filters, reads)
+	return c.Expire == 0 && env.CoversFilters(c.Filters, reads)
 }
 
 // commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -16,7 +16,7 @@ import (
 
 // Applicant is a client that asks to join a consumer.
 type Applicant struct {
-	May      scope.Rights
+	May      consumerauth.Rights
 	ByRules  bool // clients may have different rights
 	ReadsAll bool // the client may read every subject
 }
@@ -83,14 +83,14 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
-	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
+	if err := consumerauth.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
 	if st.FromBackup() {
 		return p, errRestoring(st)
 	}
 	for i := range elsewhere {
-		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
+		if err := consumerauth.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
 			return p, err
 		}
 	}
@@ -114,7 +114,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 		err = taken("program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
 	case p.exists && p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
 		err = taken("NATS clients have made consumer %q, and joining would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
-	case p.config.DeadLetter != dead && who.ByRules && !base.CoversFilters(has.Filters, q.Config.Filters):
+	case p.config.DeadLetter != dead && who.ByRules && !env.CoversFilters(has.Filters, q.Config.Filters):
 		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
 		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
 	case c != nil && c.Config.DeadLetter == p.config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
@@ -14,7 +14,7 @@ import (
 
 // Consumers is what the consumers of all partitions of a node share.
 type Consumers struct {
-	*base.Env
+	*env.Env
 	peers    *peer.Peers
 	replicas *replica.Replicas
 
@@ -29,8 +29,8 @@ type Consumers struct {
 }
 
 // New returns the Consumers of a node. It starts nothing.
-func New(env *base.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
-	cs := &Consumers{Env: env, peers: ps, replicas: rs}
+func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
+	cs := &Consumers{Env: nodeEnv, peers: ps, replicas: rs}
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)

@@ -3,7 +3,7 @@ package consume
 import (
 	"sync"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -58,7 +58,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
 		}
 		c.budget = budget
-		wantsAll := base.CoversAll(p.Stream(), c.filters)
+		wantsAll := env.CoversAll(p.Stream(), c.filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
 		before := s.unacked()
 		few := before <= fewLeft && *budget > countBytes/2
@@ -106,7 +106,7 @@ func gapsBelow(p *replica.Partition) uint64 {
 func (a *Partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
 	p := a.part
 	c := leftCounter{part: p, filters: filters, budget: budget}
-	wantsAll, settled := base.CoversAll(p.Stream(), filters) && !p.Hides(), gapsBelow(p)
+	wantsAll, settled := env.CoversAll(p.Stream(), filters) && !p.Hides(), gapsBelow(p)
 	for _, r := range ranges {
 		if wantsAll && r.Start >= settled {
 			records += p.Span(r.Start, r.End)
@@ -219,7 +219,7 @@ func (c *leftCounter) inRun(run replica.Run, r consumers.Range) (n uint64, err e
 		rest = rest[len(b.Bytes):]
 		from, to := max(baseOffset, r.Start), min(baseOffset+uint64(b.Span), r.End)
 		switch {
-		case from >= to, !b.Mixed() && !base.Matches(c.filters, b.Subject):
+		case from >= to, !b.Mixed() && !env.Matches(c.filters, b.Subject):
 		case !b.Mixed() && !b.Filtered():
 			n += to - from
 			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
@@ -231,7 +231,7 @@ func (c *leftCounter) inRun(run replica.Run, r consumers.Range) (n uint64, err e
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
 				at := baseOffset + uint64(rec.OffsetDelta)
-				if at >= from && at < to && (!b.Mixed() || base.Matches(c.filters, rec.Subject)) {
+				if at >= from && at < to && (!b.Mixed() || env.Matches(c.filters, rec.Subject)) {
 					n++
 					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}

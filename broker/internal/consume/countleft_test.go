@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
@@ -123,7 +123,7 @@ func TestCountLeft(t *testing.T) {
 // Records that have expired do not count, and neither do the log's own entries in the size.
 func TestCountLeftWithoutExpired(t *testing.T) {
 	var ahead atomic.Int64
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
 	c, err := client.Connect(t.Context(), n.Addr().String())

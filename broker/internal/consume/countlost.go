@@ -3,7 +3,7 @@ package consume
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -42,7 +42,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 				continue
 			}
 			lost, until := p.Span(r.Start, r.End), r.End
-			if p.Hides() || !base.CoversAll(p.Stream(), c.filters) {
+			if p.Hides() || !env.CoversAll(p.Stream(), c.filters) {
 				lost, until = c.count(r)
 			}
 			p.Count.Lost.Add(lost)
@@ -64,7 +64,7 @@ func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 		passed = min(passed, t.passed)
 	}
 	s.Lost = c.Lost + passed
-	if s.LostAtLeast = min(t.wanted, s.Lost); base.CoversAll(a.part.Stream(), c.Config.Filters) {
+	if s.LostAtLeast = min(t.wanted, s.Lost); env.CoversAll(a.part.Stream(), c.Config.Filters) {
 		s.LostAtLeast = s.Lost
 	}
 	if passed > 0 || !c.Untold.Empty() {

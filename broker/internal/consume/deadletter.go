@@ -11,9 +11,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -28,7 +28,7 @@ const (
 
 // letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, held.RollupHeader: true}
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
@@ -157,7 +157,7 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
 		err = a.consumers.AllRead(cluster.FormatLetterParts)
 	}
-	ctx, cancel := context.WithTimeout(a.consumers.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(a.consumers.Ctx, env.RequestTimeout)
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.

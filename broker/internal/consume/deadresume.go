@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 )
@@ -52,7 +52,7 @@ func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error 
 		return nil
 	}
 	rec, err := a.part.Record(d.Offset)
-	if err != nil || rec == nil || !base.Matches(config.Filters, rec.Subject) {
+	if err != nil || rec == nil || !env.Matches(config.Filters, rec.Subject) {
 		return err
 	}
 	return a.buryOne(c, config.DeadLetter, d)

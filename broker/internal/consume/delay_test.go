@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -74,7 +74,7 @@ func TestDelayIsOver(t *testing.T) {
 	t.Parallel()
 	var behind atomic.Int64
 	behind.Store(int64(time.Hour + time.Second))
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
 	})
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
@@ -126,7 +126,7 @@ func TestDelayHoldsNoProgress(t *testing.T) {
 	t.Parallel()
 	var behind atomic.Int64
 	behind.Store(int64(time.Hour))
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
 	})
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -23,7 +23,7 @@ func TestQueueFinishesExpiredJobs(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			var ahead atomic.Int64
-			n := StartNode(t, t.TempDir(), func(c *base.Config) {
+			n := StartNode(t, t.TempDir(), func(c *env.Config) {
 				c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 			})
 			jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})

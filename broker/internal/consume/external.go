@@ -9,13 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -92,12 +92,12 @@ func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
 		return c.Note
 	}
 	_, name, dotted := strings.Cut(c.Name, ".")
-	if note := st.Notes[external.NotePrefix+name]; note != "" && foreign.ConsumerName(st.Name, name) == c.Name {
+	if note := st.Notes[external.NotePrefix+name]; note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
 		return note
 	}
 	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
 		for key, note := range st.Notes {
-			if name, ok := strings.CutPrefix(key, external.NotePrefix); ok && foreign.ConsumerName(st.Name, name) == c.Name {
+			if name, ok := strings.CutPrefix(key, external.NotePrefix); ok && importnames.ConsumerName(st.Name, name) == c.Name {
 				return note
 			}
 		}
@@ -205,7 +205,7 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 }
 
 // addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
-func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
+func (s *State) addDoor(uses *consumerauth.Consumer, use *atomic.Pointer[external.Use]) {
 	s.Config.Filters, s.DeliverTo = uses.Reads, uses.DeliverTo
 	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
 		s.failure = nil

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -17,7 +17,7 @@ import (
 func TestForwardWithinWindow(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
-	clock := func(c *base.Config) {
+	clock := func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}
 	dir := t.TempDir()

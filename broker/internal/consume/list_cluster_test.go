@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -26,7 +26,7 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 	// The catalog writes this line while it applies new ACLs, so holding the line stops the catalog of one node.
 	var holds []*sync.Mutex
 	ca := nodetest.NewCA(t)
-	nodes := nodetest.StartSecureCluster(t, ca, 3, func(c *base.Config) {
+	nodes := nodetest.StartSecureCluster(t, ca, 3, func(c *env.Config) {
 		hold := new(sync.Mutex)
 		holds = append(holds, hold)
 		c.Logger = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).WithOptions(zap.Hooks(func(e zapcore.Entry) error {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -91,7 +91,7 @@ func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(s
 		if err != nil {
 			return false
 		}
-		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || base.Matches(c.filters, b.Subject)) {
+		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || env.Matches(c.filters, b.Subject)) {
 			raw, err := c.open(&b)
 			if err != nil {
 				return false
@@ -102,7 +102,7 @@ func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(s
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				if at >= r.Start && at < r.End && base.Matches(c.filters, subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
+				if at >= r.Start && at < r.End && env.Matches(c.filters, subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
 					return false
 				}
 			}

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -109,7 +109,7 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	}
 	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had finished them", a.part.Stream().Name, a.part.Number,
 		lost.Start, lost.End-1, g.consumer.Name)
-	if !base.CoversAll(a.part.Stream(), g.filters) {
+	if !env.CoversAll(a.part.Stream(), g.filters) {
 		message += " (some may not match its filter)"
 	}
 	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message}

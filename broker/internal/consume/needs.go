@@ -4,18 +4,18 @@ import (
 	"math"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Needs returns which records each consumer has not finished.
-func (a *Partition) Needs() (all []held.Consumer) {
+func (a *Partition) Needs() (all []streamrules.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range a.state.Consumers() {
-		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
+		one := streamrules.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
 		}

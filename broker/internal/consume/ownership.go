@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -138,7 +138,7 @@ func (o *owners) of(g *group) *Member {
 		k = &owned{catalog, members, filters, make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
 		for _, st := range catalog.Living() {
-			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return base.Overlaps(st, f) }) {
+			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {
 				for i := range st.Partitions {
 					parts = append(parts, wire.PartitionRef{Stream: st.ID, Partition: uint32(i)})
 				}

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -125,7 +125,7 @@ func (a *Partition) Command(add func(*consumers.Commands)) error {
 	flushing := a.flushing
 	a.mu.Unlock()
 	if !flushing {
-		return base.ErrDraining
+		return env.ErrDraining
 	}
 	return <-done
 }

@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -177,7 +177,7 @@ func (p *pump) look(chunk replica.Chunk, from uint64) error {
 			}
 			rest = rest[len(b.Bytes):]
 			end := baseOffset + uint64(b.Span)
-			if end > from && (b.Mixed() || base.Matches(p.filters, b.Subject)) {
+			if end > from && (b.Mixed() || env.Matches(p.filters, b.Subject)) {
 				if err := p.lookInto(&b, baseOffset, from, run.Time); err != nil {
 					return err
 				}
@@ -196,7 +196,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		offset := baseOffset + uint64(rec.OffsetDelta)
-		if offset < from || b.Mixed() && !base.Matches(p.filters, rec.Subject) {
+		if offset < from || b.Mixed() && !env.Matches(p.filters, rec.Subject) {
 			continue
 		}
 		key := uint64(0)

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -22,7 +22,7 @@ import (
 // and that have failed. Then the leader changes. The queue still delivers the newest record of each key, and finishes with everything.
 func TestQueueOfNewestRecords(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes = 64 << 10 })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes = 64 << 10 })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
 	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
 	first := LeaderOf(t, nodes, st)

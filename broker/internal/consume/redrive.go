@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -92,7 +92,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 		left.Count = r.Count - out.Published
 		if err := Of(p).redrive(ctx, &left, &out.Redriven); err != nil {
 			out.Error, out.Code = err.Error(), wire.CodeInternal
-			if we := base.ToWire(err); we != nil {
+			if we := env.ToWire(err); we != nil {
 				out.Code, out.Bits = we.Code, we.Bits
 				if we == err {
 					out.Error = we.Message

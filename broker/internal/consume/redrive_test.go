@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -80,7 +80,7 @@ func TestRedrive(t *testing.T) {
 // A redrive says once that dead letters are lost, and the next one publishes the others.
 func TestRedriveTellsOfLostLetters(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.HotMemory = 1 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.HotMemory = 1 })
 	jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
 	Publish(t, n, jobs, Values("jobs.new", 4, "job %d")...)
 	config := queueOf("jobs.>")

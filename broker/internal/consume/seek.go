@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -138,7 +138,7 @@ func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	if replica.Unread(err).Why == replica.Deleted {
 		return nil
 	}
-	if err != nil || rec == nil || !base.Matches(s.Config.Filters, rec.Subject) {
+	if err != nil || rec == nil || !env.Matches(s.Config.Filters, rec.Subject) {
 		return err
 	}
 	s.Rejected = &admin.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}

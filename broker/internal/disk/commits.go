@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -65,7 +65,7 @@ func encodeCommits(all []Commit) []byte {
 func (d *Dir) OldLog(dir string) error {
 	reason := fmt.Sprintf("%s is an old copy, and may have records that were erased since. Put the newest files back, "+
 		"or replace the node. If you have restored this partition on all nodes, remove %s", dir, commitsFile)
-	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
+	return &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
 }
 
 // WriteCommits replaces the note. With sync, no earlier note returns after a power cut.

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -27,7 +27,7 @@ func TestClockJumps(t *testing.T) {
 			var now, looks atomic.Int64
 			now.Store(time.Now().UnixMilli())
 			core, logs := observer.New(zapcore.WarnLevel)
-			n := StartNode(t, t.TempDir(), func(c *base.Config) {
+			n := StartNode(t, t.TempDir(), func(c *env.Config) {
 				c.KeepInterval, c.DeleteGrace, c.ClockSettle = time.Millisecond, 24*time.Hour, settle
 				if settle < time.Hour {
 					c.DeleteGrace = 500 * time.Millisecond // it has to pass again after the jump; before that, the clock stands still
@@ -88,7 +88,7 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 	var now, looks atomic.Int64
 	now.Store(time.Now().UnixMilli())
 	start := func() *node.Node {
-		n := StartNode(t, dir, func(c *base.Config) {
+		n := StartNode(t, dir, func(c *env.Config) {
 			c.KeepInterval = time.Millisecond
 			c.Clock = func() time.Time { looks.Add(1); return time.UnixMilli(now.Load()) }
 		})
@@ -135,7 +135,7 @@ func TestClockSettles(t *testing.T) {
 	dir := t.TempDir()
 	var now, looks atomic.Int64
 	now.Store(time.Now().UnixMilli())
-	n := StartNode(t, dir, func(c *base.Config) {
+	n := StartNode(t, dir, func(c *env.Config) {
 		c.KeepInterval, c.ClockSettle, c.DeleteGrace = time.Millisecond, 500*time.Millisecond, time.Millisecond
 		c.Clock = func() time.Time { looks.Add(1); return time.UnixMilli(now.Load()) }
 	})
@@ -158,7 +158,7 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 	var now atomic.Int64
 	now.Store(time.Now().UnixMilli())
 	start := func() *node.Node {
-		return StartNode(t, dir, func(c *base.Config) {
+		return StartNode(t, dir, func(c *env.Config) {
 			c.KeepInterval = time.Hour
 			c.Clock = func() time.Time { return time.UnixMilli(now.Load()) }
 		})

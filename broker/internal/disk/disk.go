@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
@@ -18,7 +18,7 @@ import (
 
 // Disk is the data directory of a node, and what its logs share.
 type Disk struct {
-	*base.Env
+	*env.Env
 
 	Data          *Dir
 	LogFiles      *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors
@@ -46,8 +46,8 @@ type Disk struct {
 }
 
 // New returns the Disk of a node. It starts nothing.
-func New(env *base.Env) *Disk {
-	dk := &Disk{Env: env, ManyOpened: make(chan struct{}, 1)}
+func New(nodeEnv *env.Env) *Disk {
+	dk := &Disk{Env: nodeEnv, ManyOpened: make(chan struct{}, 1)}
 	cfg := dk.Config()
 	dk.Syncs, dk.Hot, dk.Budget = storage.NewSyncLimit(concurrentSyncs), storage.NewMemory(cfg.HotMemory), raft.NewBudget(cfg.PublishMemory)
 	return dk

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -18,7 +18,7 @@ func TestGraceTimeGoesOnAcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	var nights, looks atomic.Int64
 	start := func() *node.Node {
-		return StartNode(t, dir, func(c *base.Config) {
+		return StartNode(t, dir, func(c *env.Config) {
 			c.KeepInterval, c.DeleteGrace, c.ClockSettle = grace/20, grace, time.Hour
 			c.Clock = func() time.Time { looks.Add(1); return time.Now().Add(time.Duration(nights.Load()) * 16 * time.Hour) }
 		})

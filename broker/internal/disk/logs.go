@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
@@ -65,7 +65,7 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 		return nil, err
 	}
 	if dk.logsOpened.Add(1)%manyLogs == 0 {
-		base.Signal(dk.ManyOpened)
+		env.Signal(dk.ManyOpened)
 	}
 	reportRecovery(log, l.Recovered())
 	dk.Metrics.DamagedAtStart(len(l.Recovered().Damaged))

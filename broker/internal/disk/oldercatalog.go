@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
@@ -42,7 +42,7 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 				return nil
 			}
 			if err == nil && len(state.Nodes) > 1 {
-				err = &base.ClusterError{Id: explain.ClusterRefused, Err: fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
+				err = &env.ClusterError{Id: explain.ClusterRefused, Err: fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
 					"Put the newer one back, or start on an empty directory with --join and --replace %d", dk.Identity.Node)}
 			}
 			if err != nil {

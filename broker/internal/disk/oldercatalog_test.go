@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -23,7 +23,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 	dir := t.TempDir()
 	var looks atomic.Int64
 	start := func(grace time.Duration) *node.Node {
-		return StartNode(t, dir, func(c *base.Config) {
+		return StartNode(t, dir, func(c *env.Config) {
 			c.KeepInterval, c.DeleteGrace, c.SegmentBytes = time.Millisecond, grace, 64<<10
 			c.Clock = func() time.Time { looks.Add(1); return time.Now() }
 		})

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -67,7 +67,7 @@ func (s *Space) CountWrite(bytes int64) {
 	}
 	left := s.left.Add(-bytes - frameCost)
 	if left < step/2 {
-		base.Signal(s.look)
+		env.Signal(s.look)
 	}
 	if left < -step {
 		s.Full.Store(true) // until the disk has been looked at
@@ -222,7 +222,7 @@ func (dk *Disk) WatchDisk() {
 		if err == nil {
 			err = dk.keepReserve()
 		}
-		if errors.Is(err, base.ErrDataDirLost) || errors.Is(err, base.ErrReadOnly) {
+		if errors.Is(err, env.ErrDataDirLost) || errors.Is(err, env.ErrReadOnly) {
 			dk.Fatal(err)
 			return
 		}
@@ -238,14 +238,14 @@ func (dk *Disk) sameDisk() error {
 	now, err := os.Stat(dk.Data.Dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%w: %s is gone", base.ErrDataDirLost, dk.Data.Dir)
+		return fmt.Errorf("%w: %s is gone", env.ErrDataDirLost, dk.Data.Dir)
 	case err != nil:
 		return err
 	case !os.SameFile(now, dk.Space.identity):
-		return fmt.Errorf("%w: another directory has taken the place of %s", base.ErrDataDirLost, dk.Data.Dir)
+		return fmt.Errorf("%w: another directory has taken the place of %s", env.ErrDataDirLost, dk.Data.Dir)
 	}
 	if sys.ReadOnly(dk.Data.Dir) {
-		return fmt.Errorf("%w: %s", base.ErrReadOnly, dk.Data.Dir)
+		return fmt.Errorf("%w: %s", env.ErrReadOnly, dk.Data.Dir)
 	}
 	return dk.sameWAL()
 }

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -19,7 +19,7 @@ func TestMinFree(t *testing.T) {
 	p.Fill(p.StreamOf("a"), 0, Values("a", 3, "%d"))
 	StopNode(t, n)
 
-	n = StartNode(t, dir, func(c *base.Config) { c.MinFree = 1 << 60 })
+	n = StartNode(t, dir, func(c *env.Config) { c.MinFree = 1 << 60 })
 	if d := n.Disk.State(); !d.Full || d.Floor != 1<<60 || d.Free <= 0 || d.Total < d.Free {
 		t.Errorf("%+v", d)
 	}

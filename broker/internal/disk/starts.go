@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -70,7 +70,7 @@ func (d *Dir) readHistory() (history, error) {
 	}
 	h, err := decodeHistory(b)
 	if err != nil {
-		return h, &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: StartsFile + " does not hold a number"}
+		return h, &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: StartsFile + " does not hold a number"}
 	}
 	return h, nil
 }
@@ -151,7 +151,7 @@ func (d *Dir) CheckRefused(node uint64) error {
 	if !d.refused() {
 		return nil
 	}
-	return base.RefusedByCluster(fmt.Errorf("the cluster has refused this data directory before, because it is an old copy or its node was replaced (%s). "+
+	return env.RefusedByCluster(fmt.Errorf("the cluster has refused this data directory before, because it is an old copy or its node was replaced (%s). "+
 		"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place", d.Path(refusedFile), node))
 }
 

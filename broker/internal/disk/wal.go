@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
@@ -56,7 +56,7 @@ func (d *Dir) AdviseOnWAL(err error) error {
 	if lost.Remove != "" {
 		reason += ". To continue without the last acknowledged records, remove " + lost.Remove
 	}
-	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
+	return &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
 }
 
 // sameWAL returns an error if a file of the WAL was deleted. It first saves the records, which a crash would lose.
@@ -66,9 +66,9 @@ func (dk *Disk) sameWAL() error {
 		return nil
 	}
 	if err := dk.WAL.Close(); err != nil {
-		return fmt.Errorf("%w: %s was deleted: %w", base.ErrDataDirLost, dk.Data.Path(name), err)
+		return fmt.Errorf("%w: %s was deleted: %w", env.ErrDataDirLost, dk.Data.Path(name), err)
 	}
-	return fmt.Errorf("%w: %s was deleted; the node has saved its records, so start it again", base.ErrDataDirLost, dk.Data.Path(name))
+	return fmt.Errorf("%w: %s was deleted; the node has saved its records, so start it again", env.ErrDataDirLost, dk.Data.Path(name))
 }
 
 // newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small part

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -65,7 +65,7 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 		err = b.Check(raw)
 	}
 	if err != nil {
-		return nil, base.BadBatch(err)
+		return nil, env.BadBatch(err)
 	}
 	if err := b.CheckTimes(); err != nil && g.caller != nil && !g.restores {
 		return nil, err
@@ -75,9 +75,9 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 			return nil, err
 		}
 	}
-	if b.Headers() && bytes.Contains(raw, []byte(held.RollupHeader)) && has(b.Iterate(raw), removesAll) {
+	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && has(b.Iterate(raw), removesAll) {
 		if g.caller == nil {
-			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + held.RollupHeader}
+			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + streamrules.RollupHeader}
 		}
 		if err := g.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...); err != nil {
 			return nil, err
@@ -106,7 +106,7 @@ func has(it wire.Iterator, is func(*wire.Record) bool) bool {
 // which is how these clients remove a key.
 func removesAll(r *wire.Record) bool {
 	for h := range r.Headers {
-		if string(h.Name) == held.RollupHeader && string(h.Value) != "sub" {
+		if string(h.Name) == streamrules.RollupHeader && string(h.Value) != "sub" {
 			return true
 		}
 	}
@@ -135,7 +135,7 @@ func (c *Caller) MayForward(filters ...string) error {
 		return err
 	}
 	for _, st := range c.engine.Catalog.State().Living() {
-		if st.KeepLatest > 0 && slices.ContainsFunc(filters, func(f string) bool { return base.Overlaps(st, f) }) {
+		if st.KeepLatest > 0 && slices.ContainsFunc(filters, func(f string) bool { return env.Overlaps(st, f) }) {
 			if err := c.mayChangeKeys(st); err != nil {
 				return err
 			}

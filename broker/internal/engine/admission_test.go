@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
@@ -42,7 +42,7 @@ func TestAdmission(t *testing.T) {
 		encode := func(st *cluster.Stream, mixed bool) []byte {
 			var headers []wire.Header
 			if tc.rollup != "" {
-				headers = []wire.Header{{Name: []byte(held.RollupHeader), Value: []byte(tc.rollup)}}
+				headers = []wire.Header{{Name: []byte(streamrules.RollupHeader), Value: []byte(tc.rollup)}}
 			}
 			var b wire.Builder
 			b.Reset(nil, wire.MaxBatch)
@@ -94,7 +94,7 @@ func TestAdmissionOfDeadLetters(t *testing.T) {
 	}
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
-	_ = b.Append("users.signup", nil, nil, []wire.Header{{Name: []byte(held.RollupHeader), Value: []byte("all")}}, 0)
+	_ = b.Append("users.signup", nil, nil, []wire.Header{{Name: []byte(streamrules.RollupHeader), Value: []byte("all")}}, 0)
 	err := n.Engine.Forward(t.Context(), "users.signup", nil, b.Finish(0, false), nil)
 	if n.CodeOf(err) != wire.CodeDenied || ReplicaOn(t, n, users).Raft.HighWatermark() != 0 {
 		t.Errorf("a letter that removes all records: %v", err)

@@ -7,9 +7,9 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -20,7 +20,7 @@ import (
 
 // Engine does what clients ask for, whatever protocol they speak.
 type Engine struct {
-	*base.Env
+	*env.Env
 	// NATSWindow returns for how long the id of a message from a NATS client counts in a stream. The gateway sets it.
 	NATSWindow func(*cluster.Stream) time.Duration
 	// AdoptNATS checks a NATS consumer from a backup; see nats.AdoptConsumer. The gateway sets it.
@@ -41,8 +41,8 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
-	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
+	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl}
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {

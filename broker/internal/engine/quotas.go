@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -22,9 +22,9 @@ type usageRequest struct {
 
 // usageReport is what a node knows of one quota.
 type usageReport struct {
-	usage.Report
+	quota.Report
 	Streams   map[uint64]led      `json:"streams,omitempty"` // by id, if the quota limits stored bytes
-	Making    *usage.Making       `json:"making,omitempty"`
+	Making    *quota.Making       `json:"making,omitempty"`
 	Consumers map[uint64][]string `json:"consumers,omitempty"` // their names, by the groups of the node's replicas
 	Leads     []uint64            `json:"leads,omitempty"`     // with Consumers: the groups that the node leads
 }
@@ -58,7 +58,7 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 }
 
 // consumersOf returns the names of the consumers that a client of a quota may use in each replica of this node, and the groups that the node leads.
-func (en *Engine) consumersOf(terms *usage.Terms) (names map[uint64][]string, leads []uint64) {
+func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, leads []uint64) {
 	may, names := en.guard.AnyOf(terms.Holders), make(map[uint64][]string)
 	for _, p := range en.replicas.Partitions.All() {
 		if p.Gone.Load() {
@@ -77,7 +77,7 @@ func (en *Engine) consumersOf(terms *usage.Terms) (names map[uint64][]string, le
 }
 
 // streamsOf returns the names of the streams that a client of a quota has the right to create.
-func (en *Engine) streamsOf(terms *usage.Terms) (names []string) {
+func (en *Engine) streamsOf(terms *quota.Terms) (names []string) {
 	may := en.guard.AnyOf(terms.Holders)
 	for _, st := range en.Catalog.State().Living() {
 		if may(auth.CreateStream, st.AllSubjects()) {
@@ -89,13 +89,13 @@ func (en *Engine) streamsOf(terms *usage.Terms) (names []string) {
 
 // writable are the ids of the streams that the clients of a quota may publish to, as they were with these terms and streams.
 type writable struct {
-	terms   *usage.Terms
+	terms   *quota.Terms
 	version uint64 // cluster.State.MapVersion
 	streams map[uint64]bool
 }
 
 // writableBy returns the ids of the streams that a client of a quota may publish to. The caller must not change the map.
-func (en *Engine) writableBy(t *usage.Tab) map[uint64]bool {
+func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
 	state, terms := en.Catalog.State(), t.Terms()
 	if known, ok := en.writables.Load(t.Who); ok && known.(writable).terms == terms && known.(writable).version == state.MapVersion {
 		return known.(writable).streams
@@ -110,7 +110,7 @@ func (en *Engine) writableBy(t *usage.Tab) map[uint64]bool {
 	return streams
 }
 
-func (en *Engine) storedOf(t *usage.Tab) map[uint64]led {
+func (en *Engine) storedOf(t *quota.Tab) map[uint64]led {
 	streams, found := en.writableBy(t), make(map[uint64]led)
 	for _, p := range en.replicas.Partitions.All() {
 		if id := p.Stream().ID; streams[id] && !p.Gone.Load() && p.Leads() {
@@ -164,7 +164,7 @@ func (en *Engine) SettleQuotas() {
 			last[node] = aged{reports, round}
 		}
 		for _, t := range en.Usage.Tabs() {
-			var others []usage.Report
+			var others []quota.Report
 			for node, a := range last {
 				if node != en.Identity.Node && round-a.round < reportLasts {
 					others = append(others, a.reports[t.Who].Report)
@@ -265,7 +265,7 @@ func (en *Engine) Uses(ctx context.Context) map[string]Use {
 }
 
 // existing returns the names of the streams or consumers that count for a quota.
-func (en *Engine) existing(t *usage.Tab, l auth.Limit, reports map[uint64]map[string]usageReport) (names []string) {
+func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[string]usageReport) (names []string) {
 	if l == auth.Streams {
 		return en.streamsOf(t.Terms())
 	}

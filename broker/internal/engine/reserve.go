@@ -8,17 +8,17 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 // Meter returns what holds the client to its quotas.
-func (c *Caller) Meter() *usage.Meter { return c.engine.Usage.Meter(c.id.Name) }
+func (c *Caller) Meter() *quota.Meter { return c.engine.Usage.Meter(c.id.Name) }
 
 // Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller calls made when that exists, or
 // never will. Until then, other clients of the quota wait at this node, and other nodes count the name. So no race takes a quota past its limit.
 func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
-	var held []*usage.Tab
+	var held []*quota.Tab
 	made = func() {
 		for _, t := range held {
 			t.Making.Store(nil)
@@ -32,7 +32,7 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 		select {
 		case t.Turn <- struct{}{}:
 			held = append(held, t)
-			err = c.engine.reserve(ctx, t, usage.Making{Limit: l, Name: name})
+			err = c.engine.reserve(ctx, t, quota.Making{Limit: l, Name: name})
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -46,7 +46,7 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 
 // reserve does that for one quota, whose turn it has. If nodes race for the last room, each steps back for a moment.
 // The lowest name returns first, and the others leave it the time for a whole attempt.
-func (en *Engine) reserve(ctx context.Context, t *usage.Tab, wanted usage.Making) error {
+func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making) error {
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		began := time.Now()
 		t.Making.Store(&wanted)

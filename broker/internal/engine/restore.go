@@ -10,10 +10,10 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -55,12 +55,12 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 		return 0, err
 	}
 	meter := c.Meter()
-	if err := cmp.Or(meter.Await(ctx, usage.Store, nil), meter.MayStore()); err != nil {
+	if err := cmp.Or(meter.Await(ctx, quota.Store, nil), meter.MayStore()); err != nil {
 		return 0, err
 	}
 	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
-		meter.Charge(usage.Store, int(b.Count), len(b.Bytes))
+		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
 		if err == nil && b.Headers() && wire.MayDelay(raw) && has(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) {
 			err = en.AllRead(cluster.FormatDelays)
@@ -117,7 +117,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		}
 		raw, err := b.Raw(nil)
 		if err != nil {
-			return base.BadBatch(err)
+			return env.BadBatch(err)
 		}
 		if wire.MayExpire(raw) {
 			return p.NoteExpiry()

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -55,7 +55,7 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	if err := en.checkDiskSpace(ctx, stream, replicas, more); err != nil {
 		return nil, err
 	}
-	limit := base.MaxPartitions(en.Config())
+	limit := env.MaxPartitions(en.Config())
 	en.roomMu.Lock()
 	defer en.roomMu.Unlock()
 	state := en.Catalog.State()
@@ -101,7 +101,7 @@ func (en *Engine) roomToGrow(ctx context.Context, name string, update *cluster.S
 
 // Gathered returns how many nodes have joined the cluster so far, and how many Config.Nodes lists.
 func (en *Engine) Gathered() (joined, listed int) {
-	return en.Catalog.State().Joined(), len(base.SplitAddresses(en.Config().Nodes))
+	return en.Catalog.State().Joined(), len(env.SplitAddresses(en.Config().Nodes))
 }
 
 // CheckGathered returns an error while a stream with so many replicas has to wait for nodes of Config.Nodes. 0 means the default number.

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -475,7 +475,7 @@ var counts = map[string]func(m *team){
 
 func TestQuotasHoldOnEveryDoor(t *testing.T) {
 	ca := NewCA(t)
-	nodes := StartSecureCluster(t, ca, 3, ServeNATS, func(c *base.Config) { c.KeepInterval = 200 * time.Millisecond })
+	nodes := StartSecureCluster(t, ca, 3, ServeNATS, func(c *env.Config) { c.KeepInterval = 200 * time.Millisecond })
 	var all sync.WaitGroup // the tests wait most of the time, so more of them run at once than there are processors
 	for _, tests := range []map[string]func(*team){rates, counts} {
 		for name, test := range tests {

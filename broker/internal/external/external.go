@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/index"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -37,7 +37,7 @@ type Stored struct {
 type Kept struct {
 	Stored
 	Kind       wire.ConsumerKind
-	Scope      *scope.Consumer // nil if the log does not tell
+	Scope      *consumerauth.Consumer // nil if the log does not tell
 	Note, Mark string
 	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
 }
@@ -47,8 +47,8 @@ type Progress struct {
 	Done     []consumers.Range
 	Failures []consumers.Failure
 	Mark     string
-	Lost     index.Loss // records that retention has deleted; Done has them too
-	Told     uint64     // a program knows of the lost records below this offset; 0: nothing new
+	Lost     subjectindex.Loss // records that retention has deleted; Done has them too
+	Told     uint64            // a program knows of the lost records below this offset; 0: nothing new
 }
 
 // Use is what a door says about a consumer that it runs.

@@ -4,9 +4,9 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -16,7 +16,7 @@ import (
 
 // Gateways serve the clients of gRPC and NATS.
 type Gateways struct {
-	*base.Env
+	*env.Env
 	guard    *access.Guard
 	peers    *peer.Peers
 	replicas *replica.Replicas
@@ -30,8 +30,8 @@ type Gateways struct {
 }
 
 // New returns the Gateways of a node. It starts nothing.
-func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
-	gw := &Gateways{Env: env, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, server: srv}
+func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
+	gw := &Gateways{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, server: srv}
 	en.NATSWindow, en.AdoptNATS = nats.DuplicateWindow, nats.AdoptConsumer
 	gw.peers.Offer(peer.ForClient, gw.relay)
 	gw.peers.Offer(peer.ForNATS, gw.natsClient)

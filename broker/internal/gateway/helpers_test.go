@@ -3,13 +3,13 @@ package gateway_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 )
 
-func readsDisk(c *base.Config) { c.HotMemory = 1 }
+func readsDisk(c *env.Config) { c.HotMemory = 1 }
 
 // billing connects a NATS client to a node, and makes the consumer billing of the stream orders.
 func billing(t *testing.T, n *node.Node) *NatsClient {
@@ -77,7 +77,7 @@ func (h holder) holds(want uint64) {
 }
 
 // restart stops a node that is alone, and starts it again.
-func restart(t *testing.T, n *node.Node, change ...func(*base.Config)) (*node.Node, holder) {
+func restart(t *testing.T, n *node.Node, change ...func(*env.Config)) (*node.Node, holder) {
 	StopNode(t, n)
 	n = StartNode(t, n.Disk.Data.Dir, append(change, ServeNATS)...)
 	return n, holderAt(t, n)

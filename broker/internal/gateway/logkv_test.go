@@ -10,14 +10,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 func TestLogServiceKV(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev = false })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev = false })
 	for _, spec := range []cluster.StreamSpec{{Name: "users", KeepLatest: 3}, {Name: "orders"}} {
 		if _, err := Operator(n).CreateStream(t.Context(), spec, false); err != nil {
 			t.Fatal(err)

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -27,17 +27,17 @@ func (l logNode) DialAs(id auth.Identity) client.DialFunc { return l.gateways.di
 func (l logNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return l.gateways.guard.Sees(id) }
 
 // Outside reports whether a connection with this local address is that of an outside client.
-func (l logNode) Outside(local net.Addr) bool { return l.gateways.SideOf(local) == base.Outside }
+func (l logNode) Outside(local net.Addr) bool { return l.gateways.SideOf(local) == env.Outside }
 
-// Memory implements quota.Node.
-func (l logNode) Memory() *quota.Memory { return l.gateways.Memory }
+// Memory implements memory.Node.
+func (l logNode) Memory() *memory.Memory { return l.gateways.Memory }
 
 // Replicas implements logapi.Node.
 func (l logNode) Replicas() logapi.Replicas {
 	gw := l.gateways
 	state := gw.Catalog.State()
 	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.CutOff(), State: state,
-		Cluster: gw.Identity.ClusterHex, Nodes: gw.Nodes(base.Inside, state), External: gw.Nodes(base.Outside, state)}
+		Cluster: gw.Identity.ClusterHex, Nodes: gw.Nodes(env.Inside, state), External: gw.Nodes(env.Outside, state)}
 	for _, nodes := range [][]wire.NodeInfo{out.Nodes, out.External} {
 		slices.SortFunc(nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	}

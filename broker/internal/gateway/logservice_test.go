@@ -17,7 +17,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
@@ -162,7 +162,7 @@ func TestLogServiceConsumer(t *testing.T) {
 }
 
 func TestLogServiceErrors(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev = false })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev = false })
 	c := LogClient(t, n)
 	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)

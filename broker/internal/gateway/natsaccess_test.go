@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -20,7 +20,7 @@ func TestNATSSecureCluster(t *testing.T) {
 	var nodes []*node.Node
 	for i := range 2 {
 		certs := ca.Node(fmt.Sprint("n", i+1))
-		nodes = append(nodes, StartNode(t, t.TempDir(), ServeNATS, func(c *base.Config) {
+		nodes = append(nodes, StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) {
 			if c.Certs = certs; i > 0 {
 				c.Join = nodes[0].Addr().String()
 			}

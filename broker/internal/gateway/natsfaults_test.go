@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -123,7 +123,7 @@ func TestNATSReadsTieredRecords(t *testing.T) {
 func TestNATSLastMessageNeedsMajority(t *testing.T) {
 	t.Parallel()
 	sw, free := nodeswitch.New(t), NewAlike(t, 3, nil).Addresses
-	nodes := StartCluster(t, 3, ServeNATS, func(c *base.Config) {
+	nodes := StartCluster(t, 3, ServeNATS, func(c *env.Config) {
 		c.Address, free = free[0], free[1:]
 		c.Advertise = sw.Port(c.Address)
 	})

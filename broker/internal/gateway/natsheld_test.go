@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -32,7 +32,7 @@ func onDisk(n *node.Node, text string) (found bool) {
 	return found
 }
 
-func smallSegments(c *base.Config) { c.SegmentBytes, c.KeepInterval = 64<<10, 50*time.Millisecond }
+func smallSegments(c *env.Config) { c.SegmentBytes, c.KeepInterval = 64<<10, 50*time.Millisecond }
 
 // Any number of purges work while a node is down. No reader gets their messages, also not from that node, and they leave all disks.
 func TestNATSRemovalsWhileNodeIsDown(t *testing.T) {
@@ -239,7 +239,7 @@ func TestNATSInterestAfterSeek(t *testing.T) {
 func TestNATSTTLForAllReaders(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
-	clock := func(c *base.Config) {
+	clock := func(c *env.Config) {
 		c.KeepInterval, c.Clock = 20*time.Millisecond, func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}
 	n := StartNode(t, t.TempDir(), ServeNATS, clock)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -238,7 +238,7 @@ func TestNATSPushHasMakersRights(t *testing.T) {
 	ca, dir, onlyCA := NewCA(t), t.TempDir(), t.TempDir()
 	ca.Write(onlyCA, creds.CAFile, "CERTIFICATE", ca.Cert.Raw)
 	certs := ca.Node("n1")
-	secure := func(c *base.Config) { c.Certs = certs }
+	secure := func(c *env.Config) { c.Certs = certs }
 	n := StartNode(t, dir, ServeNATS, secure)
 	connect := func(certs, options string) worker {
 		c := ConnectNATS(t, n, options, NatsTLS(t, certs))

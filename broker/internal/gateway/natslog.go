@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/nats"
@@ -148,7 +148,7 @@ func (l callerLog) DeleteBelow(offset uint64) error { return l.Erase("", offset)
 
 // Erase implements nats.Log.
 func (l callerLog) Erase(filter string, below uint64) error {
-	ctx, cancel := context.WithTimeout(l.gateways.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(l.gateways.Ctx, env.RequestTimeout)
 	defer cancel()
 	begun, err := l.client.caller().Erase(ctx, admin.Erase{Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/gateway"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -40,7 +40,7 @@ func TestNATSDuplicateWindow(t *testing.T) {
 	t.Parallel()
 	var now atomic.Int64
 	now.Store(time.Now().UnixMilli())
-	dir, clock := t.TempDir(), func(c *base.Config) { c.Clock = func() time.Time { return time.UnixMilli(now.Load()) } }
+	dir, clock := t.TempDir(), func(c *env.Config) { c.Clock = func() time.Time { return time.UnixMilli(now.Load()) } }
 	n := StartNode(t, dir, ServeNATS, clock)
 	c := ConnectNATS(t, n, "", nil)
 	c.Expect("PONG")
@@ -109,10 +109,10 @@ func nextGreeting(c *NatsClient) (g natsGreeting) {
 // Clients learn of nodes that come and go. Each node shows the same lag to KEDA.
 func TestNATSNodesAreAnnounced(t *testing.T) {
 	t.Parallel()
-	first := StartNode(t, t.TempDir(), ServeNATS, InCluster(nil), func(c *base.Config) { c.NATSAdvertise = "one.test:4222" })
+	first := StartNode(t, t.TempDir(), ServeNATS, InCluster(nil), func(c *env.Config) { c.NATSAdvertise = "one.test:4222" })
 	c := ConnectNATS(t, first, `,"protocol":1`, nil)
 	c.Expect("PONG")
-	hidden := StartNode(t, t.TempDir(), ServeNATS, InCluster(first), func(c *base.Config) { c.NATSAdvertise = base.NotAdvertised })
+	hidden := StartNode(t, t.TempDir(), ServeNATS, InCluster(first), func(c *env.Config) { c.NATSAdvertise = env.NotAdvertised })
 	third := StartNode(t, t.TempDir(), ServeNATS, InCluster(first))
 	if g := nextGreeting(c); g.Cluster == "" || g.Leaving || !slices.Equal(g.Addresses, []string{third.Gateways.NATSAddr().String(), "one.test:4222"}) {
 		t.Errorf("after two nodes have joined, the client is told %+v", g)

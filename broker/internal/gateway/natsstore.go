@@ -7,53 +7,53 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
 )
 
-var _ held.Store = natsLog{}
+var _ streamrules.Store = natsLog{}
 
-// Now implements held.Store.
+// Now implements streamrules.Store.
 func (l natsLog) Now() (now time.Time, trusted bool) { return l.gateways.engine.Keeper().Now() }
 
-// StoredAt implements held.Store.
+// StoredAt implements streamrules.Store.
 func (l natsLog) StoredAt(offset uint64, stamp, now int64) int64 {
 	return l.p.StoredBy(offset, stamp, now)
 }
 
-// AgedBelow implements held.Store.
+// AgedBelow implements streamrules.Store.
 func (l natsLog) AgedBelow(age time.Duration) uint64 { return l.p.AgedBelow(age) }
 
-// FollowRemovals implements held.Store.
+// FollowRemovals implements streamrules.Store.
 func (l natsLog) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	return l.p.FollowRemovals(tell)
 }
 
-// Removes implements held.Store.
+// Removes implements streamrules.Store.
 func (l natsLog) Removes() bool {
 	return !l.p.Tiered() && l.gateways.Catalog.State().AllRead(cluster.FormatRemovals) == nil
 }
 
-// Remove implements held.Store.
+// Remove implements streamrules.Store.
 func (l natsLog) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
 
-// MoveStart implements held.Store.
+// MoveStart implements streamrules.Store.
 func (l natsLog) MoveStart(to uint64) error { return l.gateways.engine.Keeper().MoveStart(l.p, to) }
 
-// Free implements held.Store.
+// Free implements streamrules.Store.
 func (l natsLog) Free(lost, oldest uint64) error {
 	return l.gateways.engine.Keeper().Free(l.p, lost, oldest)
 }
 
-// Retain implements held.Store.
+// Retain implements streamrules.Store.
 func (l natsLog) Retain() { l.gateways.engine.Keeper().RetainOnDisk(l.p) }
 
-// Consumers implements held.Store.
-func (l natsLog) Consumers() []held.Consumer { return consume.Of(l.p).Needs() }
+// Consumers implements streamrules.Store.
+func (l natsLog) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }
 
-// Publish implements held.Store.
+// Publish implements streamrules.Store.
 func (l natsLog) Publish(ctx context.Context, batch []byte, end uint64) (stored bool, err error) {
 	return l.gateways.engine.PublishUnlessNewer(ctx, l.p, batch, end)
 }

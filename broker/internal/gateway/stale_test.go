@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -59,7 +59,7 @@ func TestNATSConsumerDropsWhatItReadAhead(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			var ahead atomic.Int64
-			n := StartNode(t, t.TempDir(), ServeNATS, func(c *base.Config) {
+			n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) {
 				c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 			})
 			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", KeepLatest: test.keep})

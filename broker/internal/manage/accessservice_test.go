@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -18,7 +18,7 @@ func TestTokens(t *testing.T) {
 	authority := NewCA(t)
 	var ahead atomic.Int64
 	now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	n := StartSecure(t, authority, func(c *base.Config) { c.Clock = now })
+	n := StartSecure(t, authority, func(c *env.Config) { c.Clock = now })
 	authority.WriteKey(n.Certs.Path())
 	s := n.Manager.AccessService()
 

@@ -8,11 +8,11 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -44,8 +44,8 @@ type adminNode struct {
 	began   time.Time
 }
 
-// Memory implements quota.Node.
-func (a *adminNode) Memory() *quota.Memory { return a.manager.Memory }
+// Memory implements memory.Node.
+func (a *adminNode) Memory() *memory.Memory { return a.manager.Memory }
 
 func (a *adminNode) State() *cluster.State { return a.manager.Catalog.State() }
 
@@ -165,7 +165,7 @@ func (a *adminNode) Info() admin.Info {
 		Streams: len(mg.Catalog.State().Living()), Partitions: len(mg.replicas.Partitions.All()), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free),
 		Limits: []admin.Limit{
 			{Name: "max_connections", Value: int64(cfg.MaxConnections), Unit: "count"},
-			{Name: "max_partitions", Value: int64(base.MaxPartitions(cfg)), Unit: "count"},
+			{Name: "max_partitions", Value: int64(env.MaxPartitions(cfg)), Unit: "count"},
 			{Name: "max_requests", Value: int64(cfg.MaxRequests), Unit: "count"},
 			{Name: "max_conversations", Value: int64(cfg.MaxConversations), Unit: "count"},
 			{Name: "max_cursors", Value: int64(cfg.MaxCursors), Unit: "count"},

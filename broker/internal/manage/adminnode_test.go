@@ -26,8 +26,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
@@ -120,7 +120,7 @@ func TestAdminStreams(t *testing.T) {
 // A stream gets a new subject. Publishers may use it as soon as the update is answered. A reader of the old subjects needed no filter
 // before, and does not get the new records. A reader that has asked for the new subject gets them.
 func TestAdminUpdateSubjects(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev = false })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev = false })
 	a := Administer(t, n)
 	a.Create(&adminv1.Stream{Name: "orders"})
 	p := Connect(t, n)
@@ -152,7 +152,7 @@ func TestAdminUpdateSubjects(t *testing.T) {
 func TestAdminUndelete(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := StartNode(t, dir, func(c *base.Config) { c.Dev = false })
+	n := StartNode(t, dir, func(c *env.Config) { c.Dev = false })
 	a := Administer(t, n)
 	a.Create(&adminv1.Stream{Name: "orders"})
 	publish := func(n *node.Node, sequence uint64, value string) {
@@ -190,7 +190,7 @@ func TestAdminUndelete(t *testing.T) {
 	gone := a.Delete("orders")
 	StopNode(t, n)
 
-	n = StartNode(t, dir, func(c *base.Config) { c.Dev = false })
+	n = StartNode(t, dir, func(c *env.Config) { c.Dev = false })
 	a = Administer(t, n)
 	_, err = a.GetStream(a.Ctx, &adminv1.GetStreamRequest{Name: "orders"})
 	a.Refused(err, codes.NotFound, "UNKNOWN_STREAM")
@@ -222,7 +222,7 @@ func TestAdminUndelete(t *testing.T) {
 	}
 	publish(n, 0, "and on")
 	StopNode(t, n) // the catalog applies old changes again at start: these must not stop a living stream
-	n = StartNode(t, dir, func(c *base.Config) { c.Dev = false })
+	n = StartNode(t, dir, func(c *env.Config) { c.Dev = false })
 	if got := read(n, 21); got[20].Value != "and on" {
 		t.Error(got[20])
 	}
@@ -334,7 +334,7 @@ func TestAdminValidateOnlyAndRequestIDs(t *testing.T) {
 // started.
 func TestAdminReplayStartsTheStream(t *testing.T) {
 	dir := t.TempDir()
-	n := StartNode(t, dir, func(c *base.Config) { c.KeepInterval = time.Hour }) // so the keeper does not start it
+	n := StartNode(t, dir, func(c *env.Config) { c.KeepInterval = time.Hour }) // so the keeper does not start it
 	a := Administer(t, n)
 	group := func(name string) string {
 		return filepath.Join(dir, disk.PartitionDir(n.Catalog.State().Stream(name).Partitions[0].Group))
@@ -452,7 +452,7 @@ func TestAdminNodeAndConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if i := r.Node; i.Id != 1 || i.Incarnation != 1 || i.ClusterId != n.Identity.ClusterHex || i.Version != base.Version || i.Streams != 1 || i.Partitions != 2 ||
+	if i := r.Node; i.Id != 1 || i.Incarnation != 1 || i.ClusterId != n.Identity.ClusterHex || i.Version != env.Version || i.Streams != 1 || i.Partitions != 2 ||
 		!slices.Equal(i.Addresses, []string{n.Addr().String()}) || i.Connections < 1 || i.Draining || i.Uptime.AsDuration() <= 0 ||
 		i.Disk.TotalBytes < i.Disk.FreeBytes || i.Disk.FreeBytes == 0 || !slices.ContainsFunc(i.Limits, func(l *adminv1.Limit) bool {
 		return l.Name == "credit" && l.Value == n.Config().Credit && l.Unit == "bytes"
@@ -465,7 +465,7 @@ func TestAdminNodeAndConfig(t *testing.T) {
 	a.Refused(err, codes.FailedPrecondition, "NO_SETTINGS")
 
 	source := &settings{}
-	a = Administer(t, StartNode(t, t.TempDir(), func(c *base.Config) { c.Settings = source }))
+	a = Administer(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.Settings = source }))
 	c, err := a.GetConfig(a.Ctx, &adminv1.GetConfigRequest{})
 	if err != nil || len(c.Settings) != 2 || c.Settings[0].Value != "10" || strings.Contains(c.String(), "hunter") {
 		t.Errorf("%v, %v", c, err)
@@ -544,7 +544,7 @@ func (d *nobody) Authorize(id *auth.Identity, action auth.Action, resource []byt
 
 func TestAdminChecksAccess(t *testing.T) {
 	deny := &nobody{make(chan auth.Action, 100)}
-	a := Administer(t, StartNode(t, t.TempDir(), func(c *base.Config) { c.Authorizer = deny }))
+	a := Administer(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.Authorizer = deny }))
 	for i, call := range []func() error{
 		func() error { _, err := a.CreateStream(a.Ctx, &adminv1.CreateStreamRequest{}); return err },
 		func() error { _, err := a.GetStream(a.Ctx, &adminv1.GetStreamRequest{}); return err },

@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -21,8 +21,8 @@ func (mg *Manager) answerClients(_ context.Context, q roster.Query) (roster.Answ
 	return mg.Clients.Answer(mg.Identity.Node, &q, time.Now()), nil
 }
 
-// Usage is for usage.Of.
-func (a *adminNode) Usage() *usage.Book { return &a.manager.Usage }
+// Usage is for quota.Of.
+func (a *adminNode) Usage() *quota.Book { return &a.manager.Usage }
 
 // Roster is for roster.Of.
 func (a *adminNode) Roster() *roster.Roster { return &a.manager.Clients }

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -161,7 +161,7 @@ func TestDisconnectedGoClientGoesOn(t *testing.T) {
 
 func TestRightsToClients(t *testing.T) {
 	path, ca := filepath.Join(t.TempDir(), "audit.log"), NewCA(t)
-	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.AuditLog, c.Dev = path, false }))
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *env.Config) { c.AuditLog, c.Dev = path, false }))
 	dial := func(r Role) *grpc.ClientConn {
 		conn, err := grpc.NewClient(m.Node.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(m.Certs[r].ClientConfig("127.0.0.1", "h2"))))
 		if err != nil {
@@ -207,7 +207,7 @@ func TestRightsToClients(t *testing.T) {
 	if got := m.Browse(Administrator).Call("Disconnect", request, http.StatusForbidden); !strings.Contains(got, "read-only") {
 		t.Error(got)
 	}
-	setConsole(t, m.Node, base.ConsoleWrite, "")
+	setConsole(t, m.Node, env.ConsoleWrite, "")
 	m.Browse(NobodyKnown).Call("Disconnect", request, http.StatusForbidden)
 	if got := m.Browse(Administrator).Call("Disconnect", request, http.StatusOK); !strings.Contains(got, `"count":"1"`) {
 		t.Error(got)

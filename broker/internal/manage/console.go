@@ -14,9 +14,9 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/console"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -27,12 +27,12 @@ type consoleNode struct{ manager *Manager }
 // Settings implements console.Node.
 func (c consoleNode) Settings() console.Settings {
 	cfg := c.manager.Config()
-	return console.Settings{Off: cfg.ConsoleMode == base.ConsoleOff, Writable: cfg.ConsoleMode == base.ConsoleWrite, TLS: c.manager.Certs != nil,
+	return console.Settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.manager.Certs != nil,
 		Hosts: c.manager.Hosts(), Server: c.manager.Address}
 }
 
-// Memory implements quota.Node.
-func (c consoleNode) Memory() *quota.Memory { return c.manager.Memory }
+// Memory implements memory.Node.
+func (c consoleNode) Memory() *memory.Memory { return c.manager.Memory }
 
 // Refused implements console.Node.
 func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -32,7 +32,7 @@ func setConsole(t *testing.T, n *node.Node, mode, hosts string) {
 }
 
 func TestConsoleFiles(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress = "127.0.0.1:0" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
 	b := Browse(t, n)
 	for path, kind := range map[string]string{"/console": "text/html", "/console/": "text/html", "/console/console.js": "text/javascript",
 		"/console/console.css": "text/css", "/console/icon.svg": "image/svg+xml", "/console/licences.txt": "text/plain"} {
@@ -51,7 +51,7 @@ func TestConsoleFiles(t *testing.T) {
 			t.Errorf("%s: %d", path, status)
 		}
 	}
-	setConsole(t, n, base.ConsoleOff, "")
+	setConsole(t, n, env.ConsoleOff, "")
 	if status, body, _ := b.Do(http.MethodGet, "/console", ""); status != http.StatusNotFound || !strings.Contains(body, "console.mode") {
 		t.Errorf("off: %d %s", status, body)
 	}
@@ -86,7 +86,7 @@ func TestConsoleRefuses(t *testing.T) {
 			t.Errorf("%s %s with %q: %d %s %v; want %d", c.method, c.call, c.headers, status, body, h, c.want)
 		}
 	}
-	setConsole(t, n, base.ConsoleWrite, "first.example, broker.example")
+	setConsole(t, n, env.ConsoleWrite, "first.example, broker.example")
 	status, body, _ := b.Do("POST", "/console/api/Produce", publishOne, "Host", "broker.example:7420", "Origin", "http://broker.example:7420")
 	if status != http.StatusOK || !strings.Contains(body, `"offset":"0"`) { // no request before has stored a record
 		t.Errorf("%d %s", status, body)
@@ -97,7 +97,7 @@ func TestConsoleRefuses(t *testing.T) {
 func TestMatrixOfConsole(t *testing.T) {
 	t.Parallel()
 	m := NewMatrix(t)
-	setConsole(t, m.Node, base.ConsoleWrite, "")
+	setConsole(t, m.Node, env.ConsoleWrite, "")
 	consumer := m.Consumer("orders")
 	CreateOn(t, m.Node, cluster.StreamSpec{Name: "made.users", Subjects: []string{"made.users"}, KeepLatest: 1})
 	m.Browse(Administrator).Call("Produce", `{"message": {"subject": "made.users", "key": "aw==", "value": "dg=="}}`, http.StatusOK)
@@ -181,7 +181,7 @@ func TestMatrixOfConsole(t *testing.T) {
 // Without the setting the console changes nothing, whoever asks. The audit log has the refusals and the acts.
 func TestConsoleIsReadOnly(t *testing.T) {
 	path, ca := filepath.Join(t.TempDir(), "audit.log"), NewCA(t)
-	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.AuditLog, c.Dev = path, false }))
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *env.Config) { c.AuditLog, c.Dev = path, false }))
 	b, seek := m.Browse(Administrator), fmt.Sprintf(`{"consumer": %q, "next": true`, m.Consumer("orders"))
 	create, update := `{"stream": {"name": "new"}`, `{"stream": {"name": "orders", "retention": {"maxRecords": 9}}`
 	for call, request := range map[string]string{"Produce": publishOne, "SeekConsumer": seek + "}", "CreateStream": create + "}", "UpdateStream": update + "}",
@@ -196,7 +196,7 @@ func TestConsoleIsReadOnly(t *testing.T) {
 	if state := m.Node.Catalog.State(); state.Stream("new") != nil || state.Stream("orders").Retention.MaxRecords != 0 {
 		t.Error("a read-only console has changed the streams")
 	}
-	setConsole(t, m.Node, base.ConsoleWrite, "")
+	setConsole(t, m.Node, env.ConsoleWrite, "")
 	if got := b.Call("Produce", publishOne, http.StatusOK); !strings.Contains(got, `"offset":"0"`) {
 		t.Error(got)
 	}

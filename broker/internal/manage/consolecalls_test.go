@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -63,7 +63,7 @@ func allHits(t *testing.T, b *Browser, name string, request object) (all []conso
 func TestConsoleCalls(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	setConsole(t, n, base.ConsoleWrite, "")
+	setConsole(t, n, env.ConsoleWrite, "")
 	c, err := client.Connect(t.Context(), n.Addr().String(), client.WithCompression())
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap/zaptest"
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -185,7 +185,7 @@ func TestForecastWithoutFiles(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, manage.ForecastDir), []byte("not a directory"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n = StartNode(t, dir, func(c *base.Config) { c.Logger = zaptest.NewLogger(t) })
+	n = StartNode(t, dir, func(c *env.Config) { c.Logger = zaptest.NewLogger(t) })
 	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
 	now := halfHour()
 	forecasts := n.Manager.OpenForecasts(now)

@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -18,7 +18,7 @@ func TestReady(t *testing.T) {
 	Connect(t, n).StreamOf("orders")
 	AwaitHTTP(t, n, "/livez", 200, "ok")
 	AwaitHTTP(t, n, "/readyz?verbose", 200, "[+] loops\n[+] not-draining\n[+] catalog\n[+] partitions\n[+] disk\n[+] writes\nok\n")
-	AwaitHTTP(t, n, "/version", 200, `"version":"`+base.Version+`","commit":"unknown"`)
+	AwaitHTTP(t, n, "/version", 200, `"version":"`+env.Version+`","commit":"unknown"`)
 	AwaitHTTP(t, n, "/debug/pprof/", 404, "nothing here")
 }
 
@@ -26,7 +26,7 @@ func TestReady(t *testing.T) {
 func TestRoomForWhatIsBeingMade(t *testing.T) {
 	t.Parallel()
 	g := NewGate("first")
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Logger = zap.New(g)
 		c.MemoryLimit = 512 << 20 // room for 4,096
 	})

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -92,7 +92,7 @@ func TestReadyBesideStoppedStream(t *testing.T) {
 	cfg := *nodes[1].Config()
 	cfg.Address = nodes[1].Addr().String()
 	StopNode(t, nodes[1])
-	again := StartNode(t, cfg.DataDir, func(c *base.Config) { *c = cfg })
+	again := StartNode(t, cfg.DataDir, func(c *env.Config) { *c = cfg })
 	AwaitHTTP(t, again, "/readyz?replicas&verbose", http.StatusOK, "take no publishes")
 }
 
@@ -109,7 +109,7 @@ func TestReadyBesideLostStream(t *testing.T) {
 			return nodes[0].Catalog.MoveReplicas(t.Context(), []cluster.Move{{Group: p.Group, Target: []uint64{1, 2}}}) == nil
 		})
 	}
-	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) { c.Address, c.Replace = address, 3 })
+	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *env.Config) { c.Address, c.Replace = address, 3 })
 	Eventually(t, "the finding names the lost copy", func() bool {
 		return strings.Contains(strings.Join(Problems(t, nodes[0]), " "), "but node 3 has lost its copy. If the missing replicas are lost for good")
 	})

@@ -10,24 +10,24 @@ import (
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/gateway"
-	"github.com/tidewire/tidewire/broker/internal/native"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/web"
-	"github.com/tidewire/tidewire/internal/outlook"
+	"github.com/tidewire/tidewire/internal/capacity"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // Manager serves what operators see and do.
 type Manager struct {
-	*base.Env
+	*env.Env
 	disk      *disk.Disk
 	guard     *access.Guard
 	peers     *peer.Peers
@@ -44,14 +44,14 @@ type Manager struct {
 	pulses   pulses
 	serving  sync.WaitGroup // the goroutines of web and admin
 	foretold atomic.Pointer[adminv1.Forecast]
-	reported atomic.Pointer[outlook.Report] // from which foretold is made
-	judged   atomic.Pointer[judged]         // nil before the first examination
-	elected  atomic.Bool                    // after the start, all partitions have had the time to elect a leader
+	reported atomic.Pointer[capacity.Report] // from which foretold is made
+	judged   atomic.Pointer[judged]          // nil before the first examination
+	elected  atomic.Bool                     // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
-	mg := &Manager{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
+	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})

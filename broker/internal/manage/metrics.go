@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/console"
-	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/httpapi"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
@@ -20,12 +20,12 @@ import (
 )
 
 // NewMetrics makes the metrics of a node. They can be collected once the node listens.
-func NewMetrics(env *base.Env, loops int, manager func() *Manager) *telemetry.Metrics {
-	cfg := env.Config()
-	return telemetry.New(telemetry.Config{Version: env.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
+func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry.Metrics {
+	cfg := nodeEnv.Config()
+	return telemetry.New(telemetry.Config{Version: nodeEnv.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
 		Streams: cfg.MetricStreams, Loops: loops,
 		State:  func() telemetry.State { return manager().Measure() },
-		Quotas: func() []telemetry.Quota { return measureQuotas(&env.Usage) },
+		Quotas: func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
 		WAL:    func() storage.WALStats { return manager().disk.WAL.Stats() },
 	})
 }
@@ -73,7 +73,7 @@ func (mg *Manager) Measure() telemetry.State {
 	for _, b := range mg.Memory.Budgets() {
 		s.Memory = append(s.Memory, telemetry.Budget{Name: b.Name(), Used: b.Used(), Limit: b.Limit()})
 	}
-	for why := range base.CloseReasons {
+	for why := range env.CloseReasons {
 		s.Dropped = append(s.Dropped, telemetry.Tally{Reason: why.String(), Count: mg.Closures[why].Load()})
 	}
 	if mg.Certs != nil {

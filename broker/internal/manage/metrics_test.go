@@ -12,14 +12,14 @@ import (
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // The metrics of a node show what clients have done to it.
 func TestMetricsAreRight(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MetricStreams = 1; c.Commit = "abc" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MetricStreams = 1; c.Commit = "abc" })
 	p := Connect(t, n)
 	st := p.StreamOf("orders")
 	other := p.StreamOf("bills")
@@ -61,7 +61,7 @@ func TestMetricsAreRight(t *testing.T) {
 	_, fetched := Records(t, p.Recv(wire.OpRecords))
 
 	want := Figures{
-		"tidewire_build_info{commit=abc,go=" + runtime.Version() + ",protocol=1,version=" + base.Version + "}": 1,
+		"tidewire_build_info{commit=abc,go=" + runtime.Version() + ",protocol=1,version=" + env.Version + "}": 1,
 		"tidewire_ready": 1,
 
 		"tidewire_publish_batches_total{code=OK}":               batches + 1,
@@ -185,7 +185,7 @@ func TestTracesOfANode(t *testing.T) {
 	go func() { _ = srv.Serve(l) }()
 	t.Cleanup(srv.Stop)
 
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.OTLPEndpoint, c.OTLPInsecure, c.TraceSampleRatio = l.Addr().String(), true, 1
 	})
 	p := Connect(t, n)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -99,7 +99,7 @@ func (s *quotaService) RemoveQuota(ctx context.Context, r *adminv1.RemoveQuotaRe
 }
 
 // measureQuotas returns the limits of all quotas, for the metrics.
-func measureQuotas(book *usage.Book) (all []telemetry.Quota) {
+func measureQuotas(book *quota.Book) (all []telemetry.Quota) {
 	for _, t := range book.Tabs() {
 		r := book.Report(t, time.Now())
 		r.Used[auth.StoredBytes] = r.Stored

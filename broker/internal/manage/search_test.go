@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/logapi"
@@ -44,7 +44,7 @@ func search(t *testing.T, n *node.Node, q logapi.Search) (found *logapi.Found, e
 func TestSearch(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64 // of the node's clock
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
 	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}, false); err != nil {

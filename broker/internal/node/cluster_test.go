@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -74,17 +74,17 @@ func TestClusterRefuses(t *testing.T) {
 	foreign := t.TempDir()
 	StopNode(t, StartNode(t, foreign, InCluster(nil)))
 	for name, tc := range map[string]struct {
-		change func(*base.Config)
+		change func(*env.Config)
 		want   explain.ID
 	}{
-		"another secret":                {func(c *base.Config) { c.Secret = "another secret of the tests" }, explain.ClusterSecret},
-		"no secret":                     {func(c *base.Config) { c.Secret = "" }, explain.ClusterSecret},
-		"data of another cluster":       {func(c *base.Config) { c.DataDir = foreign }, explain.ClusterRefused},
-		"in the place of no node":       {func(c *base.Config) { c.Replace = 7 }, explain.ClusterRefused},
-		"in the place of one that runs": {func(c *base.Config) { c.Replace = 1 }, explain.ClusterRefused},
-		"at the address of another":     {func(c *base.Config) { c.Advertise = first.Addr().String() }, explain.ClusterRefused},
+		"another secret":                {func(c *env.Config) { c.Secret = "another secret of the tests" }, explain.ClusterSecret},
+		"no secret":                     {func(c *env.Config) { c.Secret = "" }, explain.ClusterSecret},
+		"data of another cluster":       {func(c *env.Config) { c.DataDir = foreign }, explain.ClusterRefused},
+		"in the place of no node":       {func(c *env.Config) { c.Replace = 7 }, explain.ClusterRefused},
+		"in the place of one that runs": {func(c *env.Config) { c.Replace = 1 }, explain.ClusterRefused},
+		"at the address of another":     {func(c *env.Config) { c.Advertise = first.Addr().String() }, explain.ClusterRefused},
 	} {
-		cfg := base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir()}
+		cfg := env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir()}
 		InCluster(first)(&cfg)
 		tc.change(&cfg)
 		ctx, cancel := context.WithTimeout(t.Context(), Patience)
@@ -93,8 +93,8 @@ func TestClusterRefuses(t *testing.T) {
 		if n != nil {
 			StopNode(t, n)
 		}
-		if err == nil || base.ErrorID(err) != tc.want {
-			t.Errorf("%s: %v (%s), want %s", name, err, base.ErrorID(err), tc.want)
+		if err == nil || env.ErrorID(err) != tc.want {
+			t.Errorf("%s: %v (%s), want %s", name, err, env.ErrorID(err), tc.want)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -72,7 +72,7 @@ func TestClusterKeepsRoomForNamedNodes(t *testing.T) {
 	}
 	l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
-	StartNode(t, t.TempDir(), InCluster(first), func(c *base.Config) { c.Address, c.Advertise = "127.0.0.1:"+port, "localhost:"+port })
+	StartNode(t, t.TempDir(), InCluster(first), func(c *env.Config) { c.Address, c.Advertise = "127.0.0.1:"+port, "localhost:"+port })
 	if !first.Peers.MayBePeer(&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}) {
 		t.Error("a connection from the node at localhost counts as a client's")
 	}
@@ -104,7 +104,7 @@ func TestClusterKnowsProducersOfOthers(t *testing.T) {
 func TestClusterFollowersAreQuiet(t *testing.T) {
 	t.Parallel()
 	core, said := observer.New(zap.WarnLevel)
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.Logger = zap.New(core) })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.Logger = zap.New(core) })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1}})
 	for _, n := range nodes {
 		ReplicaOn(t, n, st)

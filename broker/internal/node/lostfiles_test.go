@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
@@ -27,7 +27,7 @@ func TestClusterNodeRefusesLostFiles(t *testing.T) {
 		{"catalog"},
 		{"partitions/1"},
 	} {
-		cfg := base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir()}
+		cfg := env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir()}
 		InCluster(nil)(&cfg)
 		err := os.CopyFS(cfg.DataDir, os.DirFS(n.Disk.Data.Dir))
 		for _, name := range lost {
@@ -37,7 +37,7 @@ func TestClusterNodeRefusesLostFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		for attempt := range 2 {
-			if err := Refused(t, cfg); !errors.Is(err, base.ErrDataDir) || !strings.Contains(err.Error(), lost[0]+" (") {
+			if err := Refused(t, cfg); !errors.Is(err, env.ErrDataDir) || !strings.Contains(err.Error(), lost[0]+" (") {
 				t.Errorf("without %v, attempt %d: %v", lost, attempt+1, err)
 			}
 		}
@@ -54,14 +54,14 @@ func TestInterruptedJoinNeedsSecret(t *testing.T) {
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, disk.IdentityFile), identity, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.Is(err, peer.ErrNoSecret) {
+	if err := Refused(t, env.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.Is(err, peer.ErrNoSecret) {
 		t.Error(err)
 	}
 }
 
 func TestReplaceWithoutJoinBeginsNoCluster(t *testing.T) {
 	t.Parallel()
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Replace: 2}
+	cfg := env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Replace: 2}
 	if err := Refused(t, cfg); !strings.Contains(err.Error(), "--replace needs --join") {
 		t.Error(err)
 	}
@@ -74,7 +74,7 @@ func TestForeignFileNamedClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir}); !strings.Contains(err.Error(), `holds "clock"`) {
+		if err := Refused(t, env.Config{Address: "127.0.0.1:0", DataDir: dir}); !strings.Contains(err.Error(), `holds "clock"`) {
 			t.Error(err)
 		}
 	}

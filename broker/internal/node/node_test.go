@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -30,13 +30,13 @@ func TestStartRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	if err := Refused(t, base.Config{Address: taken.Addr().String(), DataDir: t.TempDir()}); !errors.Is(err, syscall.EADDRINUSE) {
+	if err := Refused(t, env.Config{Address: taken.Addr().String(), DataDir: t.TempDir()}); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("port in use: %v", err)
 	}
-	if err := Refused(t, base.Config{Address: "0.0.0.0:0", DataDir: t.TempDir()}); !strings.Contains(err.Error(), "insecure") {
+	if err := Refused(t, env.Config{Address: "0.0.0.0:0", DataDir: t.TempDir()}); !strings.Contains(err.Error(), "insecure") {
 		t.Errorf("open address: %v", err)
 	}
-	if err := Refused(t, base.Config{Address: "nonsense", InFlightBytes: 1}); !strings.Contains(err.Error(), "nonsense") ||
+	if err := Refused(t, env.Config{Address: "nonsense", InFlightBytes: 1}); !strings.Contains(err.Error(), "nonsense") ||
 		!strings.Contains(err.Error(), "data directory") || !strings.Contains(err.Error(), "in flight") {
 		t.Errorf("not every bad field was named: %v", err)
 	}
@@ -61,8 +61,8 @@ func TestDataDirRefused(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		write(dir, tc.file, tc.content)
-		err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir})
-		if !errors.Is(err, base.ErrDataDir) || !strings.Contains(err.Error(), tc.want) {
+		err := Refused(t, env.Config{Address: "127.0.0.1:0", DataDir: dir})
+		if !errors.Is(err, env.ErrDataDir) || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if b, _ := os.ReadFile(filepath.Join(dir, tc.file)); string(b) != tc.content {
@@ -74,8 +74,8 @@ func TestDataDirRefused(t *testing.T) {
 func TestOneNodePerDirectory(t *testing.T) {
 	dir := t.TempDir()
 	n := StartNode(t, dir)
-	var refusal *base.DataDirError
-	if err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.As(err, &refusal) || refusal.Pid != os.Getpid() {
+	var refusal *env.DataDirError
+	if err := Refused(t, env.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.As(err, &refusal) || refusal.Pid != os.Getpid() {
 		t.Errorf("%v", err)
 	}
 	StopNode(t, n)
@@ -122,7 +122,7 @@ func TestStopDrains(t *testing.T) {
 // Clients that connect again and again while the node stops do not delay the end.
 func TestStopBesideReconnects(t *testing.T) {
 	core, logs := observer.New(zapcore.WarnLevel)
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Logger, c.DrainTimeout = zap.New(core), 5*time.Second })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Logger, c.DrainTimeout = zap.New(core), 5*time.Second })
 	Alive(t, Connect(t, n))
 	var clients sync.WaitGroup
 	done := make(chan struct{})

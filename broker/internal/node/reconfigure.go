@@ -3,7 +3,7 @@ package node
 import (
 	"reflect"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 )
 
 // reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they need them, so a new
@@ -44,7 +44,7 @@ var reloadable = map[string]bool{
 func Reloadable(field string) bool { return reloadable[field] }
 
 // Reconfigure takes over the changes in cfg; see broker.Node.Reconfigure.
-func (n *Node) Reconfigure(cfg base.Config) (changed, restart []string, err error) {
+func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error) {
 	n.cfgMu.Lock()
 	defer n.cfgMu.Unlock()
 	whole := cfg.WithDefaults()
@@ -83,6 +83,6 @@ func (n *Node) Reconfigure(cfg base.Config) (changed, restart []string, err erro
 	n.Disk.Hot.SetLimit(next.HotMemory)
 	n.Replicas.MoveRate.SetRate(next.MoveRate)
 	n.Guard.RefreshCerts()
-	base.Signal(n.Keeper.Reconfigured)
+	env.Signal(n.Keeper.Reconfigured)
 	return changed, restart, nil
 }

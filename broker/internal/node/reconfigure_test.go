@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -17,7 +17,7 @@ import (
 // Every name stands for an existing field. Otherwise a renamed field would need a restart, and nothing would say so.
 func TestReloadableFields(t *testing.T) {
 	for name := range node.ReloadableFields {
-		if _, ok := reflect.TypeFor[base.Config]().FieldByName(name); !ok {
+		if _, ok := reflect.TypeFor[env.Config]().FieldByName(name); !ok {
 			t.Errorf("Config has no field %s", name)
 		}
 	}
@@ -54,7 +54,7 @@ func TestReconfigure(t *testing.T) {
 
 // The defaults that follow from a value that needs a restart wait for the restart too.
 func TestReconfigureMemoryLimit(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MemoryLimit = 1 << 30 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 1 << 30 })
 	before := *n.Config()
 	for _, limit := range []int64{512 << 20, 2 << 30, 16 << 30} {
 		cfg := before

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/sys"
@@ -57,7 +57,7 @@ type RecoveredPartition struct {
 // Recover lets a cluster go on from the data directory of one stopped node; see broker.Recover.
 func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) error {
 	if _, err := os.Stat(filepath.Join(dir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
-		return &base.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the node that is left"}
+		return &env.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the node that is left"}
 	}
 	d, id, err := disk.OpenDataDir(sys.OS{}, dir, nil)
 	if err != nil {
@@ -70,7 +70,7 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 	}
 	for _, other := range plan.Lost {
 		if runsAt(ctx, other.Address, id.ClusterHex) {
-			return &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: fmt.Sprintf("a node runs at %s, the address of node %d. "+
+			return &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: fmt.Sprintf("a node runs at %s, the address of node %d. "+
 				"If most nodes have their data, start them instead. Otherwise stop all nodes first", other.Address, other.ID)}
 		}
 	}
@@ -96,7 +96,7 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 }
 
 // planRecovery reads the catalog and the ends of all logs. It changes nothing.
-func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recovery, err error) {
+func planRecovery(d *disk.Dir, id env.Identity) (me *cluster.Node, plan *Recovery, err error) {
 	log, err := storage.Inspect(d.Fs, "catalog")
 	if err != nil {
 		return nil, nil, fmt.Errorf("catalog: %w", err)
@@ -108,12 +108,12 @@ func planRecovery(d *disk.Dir, id base.Identity) (me *cluster.Node, plan *Recove
 	}
 	switch me = state.Nodes[id.Node]; {
 	case dropped > 0 && (len(state.Nodes) < 2 || me == nil):
-		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
+		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its catalog is corrupt before it names the nodes: name the directory of another node, or restore a backup"}
 	case len(state.Nodes) < 2 && (me != nil || id.Node == 1):
-		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: "its cluster has no other node, so it needs no recovery: start the node"}
+		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: "its cluster has no other node, so it needs no recovery: start the node"}
 	case me == nil || me.Incarnation != id.Incarnation:
-		return nil, nil, &base.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
+		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node"}
 	}
 	logs, _, err := storage.ViewWAL(d.Fs, id.WAL, d.Fs, ".")
@@ -179,7 +179,7 @@ func runsAt(ctx context.Context, address, clusterHex string) bool {
 }
 
 // recoverLogs makes the node the only member of the catalog and of each partition that it holds.
-func recoverLogs(d *disk.Dir, id base.Identity, me *cluster.Node, plan *Recovery) (err error) {
+func recoverLogs(d *disk.Dir, id env.Identity, me *cluster.Node, plan *Recovery) (err error) {
 	catalogVotes, err := raft.OpenCatalogStable(d.Path("catalog.db"))
 	if err != nil {
 		return err

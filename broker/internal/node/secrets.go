@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -17,7 +17,7 @@ import (
 func (n *Node) checkSecrets() error {
 	for _, found := range access.Placeholders(n.Config()) {
 		if _, err := os.Stat(filepath.Join(n.Config().DataDir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
-			return &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New(found.Reason)}
+			return &env.ClusterError{Id: explain.ClusterSecret, Err: errors.New(found.Reason)}
 		}
 		n.Log.Warn(found.Reason)
 	}

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 )
 
@@ -22,10 +22,10 @@ type Alike struct {
 	t         *testing.T
 	dir       string
 	Addresses []string
-	change    func(*base.Config)
+	change    func(*env.Config)
 }
 
-func NewAlike(t *testing.T, count int, change func(*base.Config)) *Alike {
+func NewAlike(t *testing.T, count int, change func(*env.Config)) *Alike {
 	t.Helper()
 	a := &Alike{t: t, dir: t.TempDir(), change: change}
 	for i := range count {
@@ -51,7 +51,7 @@ type Starting struct {
 
 func (a *Alike) Start(i int) *Starting {
 	core, logs := observer.New(zap.InfoLevel)
-	cfg := base.Config{Address: a.Addresses[i], DataDir: a.Data(i), Nodes: strings.Join(a.Addresses, ","), Secret: testSecret,
+	cfg := env.Config{Address: a.Addresses[i], DataDir: a.Data(i), Nodes: strings.Join(a.Addresses, ","), Secret: testSecret,
 		MinFree: -1, MemoryLimit: 256 << 20, Logger: zap.New(core)}
 	a.change(&cfg)
 	ctx, stop := context.WithCancel(a.t.Context())

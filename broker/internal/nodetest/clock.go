@@ -4,14 +4,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 )
 
 // WrongClock is a clock that is right, except during YearAhead.
 type WrongClock struct{ years atomic.Int32 }
 
 // Use gives a node this clock.
-func (w *WrongClock) Use(c *base.Config) {
+func (w *WrongClock) Use(c *env.Config) {
 	c.Clock = func() time.Time { return time.Now().AddDate(int(w.years.Load()), 0, 0) }
 }
 

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -68,7 +68,7 @@ func Allow(who Role, right auth.Right, subject string) auth.Rule {
 
 func NewMatrix(t *testing.T) *Matrix {
 	ca := NewCA(t)
-	return NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.Pprof = true }))
+	return NewMatrixOf(t, ca, StartSecure(t, ca, func(c *env.Config) { c.Pprof = true }))
 }
 
 // NewMatrixOf gives a node the streams and rules of the matrix.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -24,7 +24,7 @@ type NatsClient struct {
 	Inbox string
 }
 
-func ServeNATS(c *base.Config) { c.NATSAddress = "127.0.0.1:0" }
+func ServeNATS(c *env.Config) { c.NATSAddress = "127.0.0.1:0" }
 
 // ConnectNATS connects a client. secure makes the TLS handshake; nil: there is none.
 func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Conn) net.Conn) *NatsClient {

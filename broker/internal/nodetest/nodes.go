@@ -10,7 +10,7 @@ import (
 	"go.uber.org/goleak"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
@@ -22,7 +22,7 @@ import (
 const testSecret = "a secret of the tests"
 
 // StartCluster runs several nodes of one cluster. It returns when all know each other.
-func StartCluster(t *testing.T, count int, change ...func(*base.Config)) []*node.Node {
+func StartCluster(t *testing.T, count int, change ...func(*env.Config)) []*node.Node {
 	t.Helper()
 	nodes := []*node.Node{StartNode(t, t.TempDir(), append(change, InCluster(nil))...)}
 	for len(nodes) < count {
@@ -35,8 +35,8 @@ func StartCluster(t *testing.T, count int, change ...func(*base.Config)) []*node
 }
 
 // InCluster has a node join another one. Without another one, the node begins a cluster.
-func InCluster(other *node.Node) func(*base.Config) {
-	return func(c *base.Config) {
+func InCluster(other *node.Node) func(*env.Config) {
+	return func(c *env.Config) {
 		c.Secret = testSecret
 		if other != nil {
 			c.Join = other.Addr().String()

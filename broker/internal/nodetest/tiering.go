@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
@@ -14,8 +14,8 @@ import (
 )
 
 // Tiers gives nodes an object store, and has them look often for records to move.
-func Tiers(store string) func(*base.Config) {
-	return func(c *base.Config) {
+func Tiers(store string) func(*env.Config) {
+	return func(c *env.Config) {
 		c.TieringStore, c.KeepInterval, c.SegmentBytes = store, 10*time.Millisecond, 64<<10
 	}
 }

@@ -16,18 +16,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // StartSecureCluster runs several nodes with certificates.
-func StartSecureCluster(t *testing.T, ca *TestCA, count int, change ...func(*base.Config)) (nodes []*node.Node) {
+func StartSecureCluster(t *testing.T, ca *TestCA, count int, change ...func(*env.Config)) (nodes []*node.Node) {
 	t.Helper()
 	for i := range count {
 		certs := ca.Node(fmt.Sprint("n", i+1))
-		nodes = append(nodes, StartNode(t, t.TempDir(), append([]func(*base.Config){func(c *base.Config) {
+		nodes = append(nodes, StartNode(t, t.TempDir(), append([]func(*env.Config){func(c *env.Config) {
 			if c.Certs = certs; i > 0 {
 				c.Join = nodes[0].Addr().String()
 			}
@@ -143,10 +143,10 @@ func (ca *TestCA) Client(name string, change ...func(*x509.Certificate)) string 
 }
 
 // StartSecure runs a node with certificates.
-func StartSecure(t testing.TB, ca *TestCA, change ...func(*base.Config)) *node.Node {
+func StartSecure(t testing.TB, ca *TestCA, change ...func(*env.Config)) *node.Node {
 	t.Helper()
 	certs := ca.Node("n1")
-	return StartNode(t, t.TempDir(), append([]func(*base.Config){func(c *base.Config) { c.Certs = certs }}, change...)...)
+	return StartNode(t, t.TempDir(), append([]func(*env.Config){func(c *env.Config) { c.Certs = certs }}, change...)...)
 }
 
 // DialTLS connects with the certificates in a directory.

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -28,7 +28,7 @@ func Alive(t *testing.T, p *WireClient) {
 }
 
 // StartNode runs a node on a directory and a free port, and stops it when the test ends. The node treats the process as `tidewire server` does.
-func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Node {
+func StartNode(t testing.TB, dir string, change ...func(*env.Config)) *node.Node {
 	t.Helper()
 	log := zaptest.NewLogger(t, zaptest.Level(logLevel)).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
 		if strings.HasPrefix(e.Message, "panic ") { // the node recovers and clients retry, so only the log shows it
@@ -36,7 +36,7 @@ func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Nod
 		}
 		return nil
 	}))
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, OwnsProcess: true, Logger: log}
+	cfg := env.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, OwnsProcess: true, Logger: log}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -51,9 +51,9 @@ func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Nod
 }
 
 // TryStart starts a node that may refuse to start. The caller stops it.
-func TryStart(ctx context.Context, cfg base.Config) (*node.Node, error) {
+func TryStart(ctx context.Context, cfg env.Config) (*node.Node, error) {
 	cfg.OwnsProcess = cfg.OwnsProcess && host == sys.Host(sys.OS{}) // the simulator controls the garbage collector
-	return node.Start(ctx, host, cfg, base.Version)
+	return node.Start(ctx, host, cfg, env.Version)
 }
 
 func StopNode(t testing.TB, n *node.Node) {
@@ -344,7 +344,7 @@ func (p *WireClient) Subscribe(q wire.Subscribe) uint32 {
 }
 
 // Refused starts a node that must not start, and returns the error.
-func Refused(t *testing.T, cfg base.Config) error {
+func Refused(t *testing.T, cfg env.Config) error {
 	t.Helper()
 	n, err := TryStart(context.Background(), cfg)
 	if err == nil {

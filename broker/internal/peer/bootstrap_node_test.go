@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -16,9 +16,9 @@ import (
 // Nodes with the same configuration begin one cluster, and a lost disk never makes a second one.
 func TestBegin(t *testing.T) {
 	certs := newAuthority(t).Dir()
-	for name, change := range map[string]func(*base.Config){
-		"secret": func(*base.Config) {},
-		"certs":  func(c *base.Config) { c.Secret, c.Certs = "", certs },
+	for name, change := range map[string]func(*env.Config){
+		"secret": func(*env.Config) {},
+		"certs":  func(c *env.Config) { c.Secret, c.Certs = "", certs },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -79,8 +79,8 @@ func TestBegin(t *testing.T) {
 // The first node of a list is not ready, and makes no stream with fewer replicas, until the others have joined.
 func TestFirstNodeWaitsForTheOthers(t *testing.T) {
 	t.Parallel()
-	a := NewAlike(t, 3, func(*base.Config) {})
-	StopNode(t, StartNode(t, a.Data(0), InCluster(nil), func(c *base.Config) { c.Address = a.Addresses[0] })) // it has begun the cluster
+	a := NewAlike(t, 3, func(*env.Config) {})
+	StopNode(t, StartNode(t, a.Data(0), InCluster(nil), func(c *env.Config) { c.Address = a.Addresses[0] })) // it has begun the cluster
 	first := a.Start(0).Ready()
 	problems := func() string { return strings.Join(Problems(t, first), " ") }
 	if err := first.Manager.CheckCatalog(); err == nil || !strings.Contains(problems(), "Only 1 of the 3 nodes") {

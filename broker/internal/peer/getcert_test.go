@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -46,19 +46,19 @@ func joinToken(t testing.TB, n *node.Node, change ...func(*cluster.Token)) creds
 func TestJoinWithToken(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = authority.Dir() })
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = authority.Dir() })
 	token := joinToken(t, first).String()
-	second := StartNode(t, t.TempDir(), func(c *base.Config) { c.Join, c.Token = first.Addr().String(), token })
+	second := StartNode(t, t.TempDir(), func(c *env.Config) { c.Join, c.Token = first.Addr().String(), token })
 	file := filepath.Join(t.TempDir(), "join.token")
 	if err := os.WriteFile(file, []byte(token+"\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	third := StartNode(t, t.TempDir(), func(c *base.Config) { c.Join, c.Token = second.Addr().String(), file }) // second has no ca.key
+	third := StartNode(t, t.TempDir(), func(c *env.Config) { c.Join, c.Token = second.Addr().String(), file }) // second has no ca.key
 	for _, n := range []*node.Node{first, second, third} {
 		Eventually(t, "all nodes know each other", func() bool { return len(n.Catalog.State().Nodes) == 3 })
 	}
 	ConnectTLS(t, third, authority.Dir())
-	certs := filepath.Join(third.Disk.Data.Dir, base.CertsDir)
+	certs := filepath.Join(third.Disk.Data.Dir, env.CertsDir)
 	if info, err := os.Stat(filepath.Join(certs, creds.Node.KeyFile())); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the key: %v, %v", info.Mode(), err)
 	}
@@ -85,14 +85,14 @@ func TestJoinWithToken(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	StartNode(t, third.Disk.Data.Dir, func(c *base.Config) { c.Join, c.Token = second.Addr().String(), file }) // needs no token again
+	StartNode(t, third.Disk.Data.Dir, func(c *env.Config) { c.Join, c.Token = second.Addr().String(), file }) // needs no token again
 }
 
 // TestJoinWithBadToken has nodes fail to join. The error says why, and does not repeat the secret.
 func TestJoinWithBadToken(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = authority.Dir() })
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = authority.Dir() })
 	good := joinToken(t, first)
 	mistyped, foreign := good, good
 	mistyped.Secret = strings.Repeat("A", len(good.Secret))
@@ -109,13 +109,13 @@ func TestJoinWithBadToken(t *testing.T) {
 		"a file that is absent": {unreadable, unreadable},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), Patience)
-		n, err := TryStart(ctx, base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Token: tc.token})
+		n, err := TryStart(ctx, env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Token: tc.token})
 		cancel()
 		if n != nil {
 			StopNode(t, n)
 		}
-		if base.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
-			t.Errorf("%s: %s: %v, want %q", name, base.ErrorID(err), err, tc.why)
+		if env.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
+			t.Errorf("%s: %s: %v, want %q", name, env.ErrorID(err), err, tc.why)
 		}
 		if err != nil && (strings.Contains(err.Error(), good.Secret) || strings.Contains(err.Error(), client.Secret)) {
 			t.Errorf("%s: the error has the secret", name)
@@ -125,7 +125,7 @@ func TestJoinWithBadToken(t *testing.T) {
 
 // TestNodeMakesItsCertificate checks for which hosts the certificate is that a node makes itself.
 func TestNodeMakesItsCertificate(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs, c.Advertise = newAuthority(t).Dir(), "node1.example.org:7420" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.Advertise = newAuthority(t).Dir(), "node1.example.org:7420" })
 	for _, host := range []string{"node1.example.org", "127.0.0.1", "localhost"} {
 		if err := n.Certs.Leaf().VerifyHostname(host); err != nil {
 			t.Error(err)
@@ -137,8 +137,8 @@ func TestNodeMakesItsCertificate(t *testing.T) {
 func TestTokenReplacesExpiredCertificate(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = authority.Dir() })
-	join := func(c *base.Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = authority.Dir() })
+	join := func(c *env.Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
 	second := StartNode(t, t.TempDir(), join)
 	StopNode(t, second)
 	certs := second.Config().OwnCerts()
@@ -151,8 +151,8 @@ func TestTokenReplacesExpiredCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, err = TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: second.Disk.Data.Dir, Join: first.Addr().String()})
-	if base.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), "expired on") {
+	_, err = TryStart(t.Context(), env.Config{Address: "127.0.0.1:0", DataDir: second.Disk.Data.Dir, Join: first.Addr().String()})
+	if env.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), "expired on") {
 		t.Errorf("without a token: %v", err)
 	}
 	second = StartNode(t, second.Disk.Data.Dir, join)
@@ -165,11 +165,11 @@ func TestTokenReplacesExpiredCertificate(t *testing.T) {
 func TestCertificateFollowsNode(t *testing.T) {
 	t.Parallel()
 	authority := newAuthority(t)
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = authority.Dir() })
-	join := func(c *base.Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = authority.Dir() })
+	join := func(c *env.Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
 	second := StartNode(t, t.TempDir(), join)
 	StopNode(t, second)
-	second = StartNode(t, second.Disk.Data.Dir, join, func(c *base.Config) { c.AdminAddress, c.Address = "127.0.0.1:0", "127.0.0.2:0" })
+	second = StartNode(t, second.Disk.Data.Dir, join, func(c *env.Config) { c.AdminAddress, c.Address = "127.0.0.1:0", "127.0.0.2:0" })
 	Eventually(t, "the certificate is for the new address", func() bool { return second.Certs.Leaf().VerifyHostname("127.0.0.2") == nil })
 	if err := second.Certs.Leaf().VerifyHostname("127.0.0.1"); err != nil {
 		t.Error(err)

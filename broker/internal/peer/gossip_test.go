@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 	"golang.org/x/net/dns/dnsmessage"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -44,7 +44,7 @@ func TestGossipStarts(t *testing.T) {
 	}
 	defer taken.Close()
 	core, log := observer.New(zap.DebugLevel)
-	second := StartNode(t, t.TempDir(), InCluster(first), func(c *base.Config) {
+	second := StartNode(t, t.TempDir(), InCluster(first), func(c *env.Config) {
 		c.Address, c.Logger = taken.LocalAddr().String(), zap.New(core)
 	})
 	third := StartNode(t, t.TempDir(), InCluster(first))
@@ -87,8 +87,8 @@ func TestReported(t *testing.T) {
 }
 
 // watchGossip has the node call failed when it logs that gossip does not start.
-func watchGossip(failed func()) func(*base.Config) {
-	return func(c *base.Config) {
+func watchGossip(failed func()) func(*env.Config) {
+	return func(c *env.Config) {
 		c.Logger = c.Logger.WithOptions(zap.Hooks(func(e zapcore.Entry) error {
 			if strings.Contains(e.Message, "cannot take part in gossip") {
 				failed()
@@ -110,7 +110,7 @@ func TestGossipWaitsForName(t *testing.T) {
 		go answerName(server, known.Load(), address.Addr())
 		return client, nil
 	}}
-	first := StartNode(t, t.TempDir(), InCluster(nil), watchGossip(func() { known.Store(true) }), func(c *base.Config) {
+	first := StartNode(t, t.TempDir(), InCluster(nil), watchGossip(func() { known.Store(true) }), func(c *env.Config) {
 		c.Address, c.Advertise = address.String(), fmt.Sprintf("first.example.org:%d", address.Port())
 	})
 	second := StartNode(t, t.TempDir(), InCluster(first))

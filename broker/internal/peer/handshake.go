@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -103,13 +103,13 @@ func DialHandshake(c net.Conn, secret string, mine Claim) (theirs Claim, err err
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	dialler := mine.encode()
 	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
-		Client: "tidewire/" + base.Version, Mechanism: SecretMechanism, Credentials: dialler}
+		Client: "tidewire/" + env.Version, Mechanism: SecretMechanism, Credentials: dialler}
 	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
 		return theirs, err
 	}
 	acceptor, err := readAuth(c)
 	if errors.Is(err, &wire.Error{Code: wire.CodeAuth}) { // before any proof, so the secret is not the reason
-		err = base.CertsError(err)
+		err = env.CertsError(err)
 	}
 	if err != nil {
 		return theirs, err

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -37,11 +37,11 @@ type joinAnswer struct {
 const joinTime = 15 * time.Second
 
 // errNoJoinSecret is the error of a node that cannot join, because it has no secret.
-var errNoJoinSecret = &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New("a node has to prove that it belongs to the cluster: if the other nodes have certificates, give this one its own with --certs, " +
+var errNoJoinSecret = &env.ClusterError{Id: explain.ClusterSecret, Err: errors.New("a node has to prove that it belongs to the cluster: if the other nodes have certificates, give this one its own with --certs, " +
 	"or a token with --token, which `tidewire token create --node` makes; otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
 
 // JoinCluster asks the nodes of Config.Join to take this one into their cluster.
-func (ps *Peers) JoinCluster(ctx context.Context) (id base.Identity, err error) {
+func (ps *Peers) JoinCluster(ctx context.Context) (id env.Identity, err error) {
 	if ps.Secret == "" {
 		return id, errNoJoinSecret
 	}
@@ -57,14 +57,14 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 	told := time.Time{}
 	for {
 		var errs []error
-		for _, address := range base.SplitAddresses(ps.Config().Others()) {
+		for _, address := range env.SplitAddresses(ps.Config().Others()) {
 			err := ask(ctx, address)
 			if err == nil {
 				return nil
 			}
 			errs = append(errs, fmt.Errorf("%s: %w", address, err))
-			if base.Final(err) {
-				return base.RefusedByCluster(fmt.Errorf("joining the cluster at %w", errors.Join(errs...)))
+			if env.Final(err) {
+				return env.RefusedByCluster(fmt.Errorf("joining the cluster at %w", errors.Join(errs...)))
 			}
 		}
 		if time.Since(told) > 10*time.Second {
@@ -82,7 +82,7 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 // joinAt asks the node at an address to take this one into its cluster. run is that of this node's waiter; "" if it has none.
 //
 // Errors: errNoCluster; errSelf; those of the other node.
-func (ps *Peers) joinAt(ctx context.Context, address, run string) (id base.Identity, err error) {
+func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identity, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTime)
 	defer cancel()
 	cfg := ps.Config()
@@ -114,7 +114,7 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id base.Ident
 	if err := json.Unmarshal(b, &a); err != nil || a.Cluster != theirs.Cluster || a.Node == 0 || a.Incarnation == 0 {
 		return id, fmt.Errorf("it answers %q: does it run another version?", b)
 	}
-	return base.Identity{Format: disk.IdentityFormat, ClusterHex: a.Cluster, Node: a.Node, Incarnation: a.Incarnation}, nil
+	return env.Identity{Format: disk.IdentityFormat, ClusterHex: a.Cluster, Node: a.Node, Incarnation: a.Incarnation}, nil
 }
 
 var errJoinerGone = &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable,
@@ -249,7 +249,7 @@ func (ps *Peers) Settle(ctx context.Context) error {
 			err = ps.Catalog.Confirm(try)
 		}
 		if try.Err() != nil && ps.Catalog.Group().Leader() != "" { // with slow disks, a commit takes longer
-			wait = min(2*wait, base.RequestTimeout)
+			wait = min(2*wait, env.RequestTimeout)
 		}
 		cancel()
 		if isOldCopy(err) {
@@ -265,10 +265,10 @@ func (ps *Peers) Settle(ctx context.Context) error {
 			if ps.isRemoved(refused) {
 				return ErrRemoved
 			}
-			return base.RefusedByCluster(refused)
+			return env.RefusedByCluster(refused)
 		}
 		if !transient(err) {
-			return base.RefusedByCluster(err)
+			return env.RefusedByCluster(err)
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("waiting for a majority of the cluster: %w", ctx.Err())
@@ -286,7 +286,7 @@ func (ps *Peers) Settle(ctx context.Context) error {
 	select { // a lone node gets here without any other node, although --join may name nodes of another cluster
 	case err := <-met:
 		if errors.Is(err, &wire.Error{Code: wire.CodeWrongCluster}) {
-			return base.RefusedByCluster(err)
+			return env.RefusedByCluster(err)
 		}
 	case <-time.After(meetTime):
 	case <-ctx.Done():

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -31,7 +31,7 @@ func TestClusterElectsAfterStart(t *testing.T) {
 	var starting sync.WaitGroup
 	for i, n := range nodes {
 		starting.Go(func() {
-			nodes[i] = StartNode(t, n.Disk.Data.Dir, InCluster(nil), func(c *base.Config) { c.Address, c.Logger = n.Addr().String(), zap.New(core) })
+			nodes[i] = StartNode(t, n.Disk.Data.Dir, InCluster(nil), func(c *env.Config) { c.Address, c.Logger = n.Addr().String(), zap.New(core) })
 		})
 	}
 	starting.Wait()

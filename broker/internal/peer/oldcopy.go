@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -171,7 +171,7 @@ func (ps *Peers) forgotten(m *memory) string {
 // say that only in the text.
 func isOldCopy(refusal error) bool {
 	we, ok := errors.AsType[*wire.Error](refusal)
-	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == base.DeniedOldCopy ||
+	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy ||
 		ok && we.Code == wire.CodeDenied && strings.Contains(we.Message, "restored from an old copy")
 }
 
@@ -181,7 +181,7 @@ func (ps *Peers) bar(why error) error {
 	h := ps.hearing
 	h.once.Do(func() {
 		defer close(h.marked)
-		h.verdict = base.RefusedByCluster(why)
+		h.verdict = env.RefusedByCluster(why)
 		close(h.barred)
 		ps.closeAccepted()
 		for _, l := range ps.Mux.Links() {

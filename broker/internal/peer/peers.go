@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,7 +25,7 @@ import (
 
 // Peers connects a node with the other nodes of its cluster. In a node without a cluster secret, it knows only this node.
 type Peers struct {
-	*base.Env
+	*env.Env
 	disk  *disk.Disk
 	guard *access.Guard
 
@@ -89,8 +89,8 @@ type Service func(c net.Conn, theirs *Claim)
 func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
 
 // New returns the Peers of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
-	ps := &Peers{Env: env, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
+	ps := &Peers{Env: nodeEnv, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
 		externals: make(map[raft.ServerID]external),
 		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
@@ -244,7 +244,7 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 // refusedBy notes that another node refuses this one for good. It ends this node if that is removed, replaced, expelled or an old copy.
 func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	we, ok := errors.AsType[*wire.Error](err)
-	if !base.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
+	if !env.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
 		return
 	}
 	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
@@ -261,18 +261,18 @@ func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	}
 	switch ps := ps; {
 	case !ps.CaughtUp.Load(): // Settle ends the start
-	case ps.isRemoved(err), expelled && deniedFor(err) == base.DeniedRemoved:
+	case ps.isRemoved(err), expelled && deniedFor(err) == env.DeniedRemoved:
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
 	case expelled:
-		ps.Requests.Go(func() { ps.Fatal(base.RefusedByCluster(refusal)) })
+		ps.Requests.Go(func() { ps.Fatal(env.RefusedByCluster(refusal)) })
 	}
 }
 
 // isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it has a majority: after a
 // recovery, the old nodes could form a second cluster.
-func isReplaced(refusal error) bool { return deniedFor(refusal) == base.DeniedReplaced }
+func isReplaced(refusal error) bool { return deniedFor(refusal) == env.DeniedReplaced }
 
-// deniedFor returns the reason of a DENIED from another node, such as base.DeniedReplaced; 0 if there is none.
+// deniedFor returns the reason of a DENIED from another node, such as env.DeniedReplaced; 0 if there is none.
 func deniedFor(refusal error) uint64 {
 	if we, ok := errors.AsType[*wire.Error](refusal); ok && we.Code == wire.CodeDenied {
 		return we.Value
@@ -435,7 +435,7 @@ const (
 // nodes of a cluster have moved. It returns an error if one of them refuses this node. Those that do not answer are tried again later.
 func (ps *Peers) meet(addresses string) error {
 	var all errgroup.Group
-	for _, address := range base.SplitAddresses(addresses) {
+	for _, address := range env.SplitAddresses(addresses) {
 		all.Go(func() error {
 			again, err := ps.meetAt(address)
 			if again {
@@ -449,7 +449,7 @@ func (ps *Peers) meet(addresses string) error {
 
 func (ps *Peers) meetAt(address string) (again bool, err error) {
 	c, theirs, err := ps.Reach(ps.Ctx, address, forMeet)
-	if err != nil && base.Final(err) {
+	if err != nil && env.Final(err) {
 		return false, err
 	}
 	if err != nil {
@@ -527,7 +527,7 @@ func (ps *Peers) Advertised() string { return advertised(ps.Config(), ps.Bound) 
 
 // advertised is the address at which other nodes reach a node. at is where the node listens, or nil before it does. The result is "" while
 // the port is not known.
-func advertised(cfg *base.Config, at net.Addr) string {
+func advertised(cfg *env.Config, at net.Addr) string {
 	address := cfg.Address
 	if at != nil {
 		address = at.String()

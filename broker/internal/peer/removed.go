@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,7 +25,7 @@ func hasLeft(state *cluster.State, server raft.ServerID) bool {
 func (ps *Peers) isRemoved(refusal error) bool {
 	state := ps.Catalog.State()
 	me := state.Nodes[ps.Identity.Node]
-	return (me != nil && me.Removing || hasLeft(state, ps.Self)) && errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && base.Final(refusal)
+	return (me != nil && me.Removing || hasLeft(state, ps.Self)) && errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && env.Final(refusal)
 }
 
 // expelled notes a refusal by another node, and reports whether a majority of the nodes say that this one is removed or revoked. key is the key
@@ -34,7 +34,7 @@ func (ps *Peers) isRemoved(refusal error) bool {
 // Such a node gets no more changes of the catalog, so it must end: it would serve clients by old rules and revocations. One node that is wrong is
 // no majority. A certificate of an unknown CA fails with another error, and a new key voids the refusals of the old one.
 func (ps *Peers) expelled(by *Claim, key string, refusal error) bool {
-	if why := deniedFor(refusal); why != base.DeniedRemoved && why != base.DeniedRevoked || by.Cluster != ps.Identity.ClusterHex {
+	if why := deniedFor(refusal); why != env.DeniedRemoved && why != env.DeniedRevoked || by.Cluster != ps.Identity.ClusterHex {
 		return false
 	}
 	nodes, current, agree := ps.Catalog.State().Nodes, ps.ownKey(), 0
@@ -50,13 +50,13 @@ func (ps *Peers) expelled(by *Claim, key string, refusal error) bool {
 }
 
 // ErrRemoved ends a node that was removed from the cluster and still runs.
-var ErrRemoved = &base.ClusterError{Id: explain.NodeRemoved, Err: errors.New("this node has left the cluster: its replicas are on other nodes, and this data directory can never be used again")}
+var ErrRemoved = &env.ClusterError{Id: explain.NodeRemoved, Err: errors.New("this node has left the cluster: its replicas are on other nodes, and this data directory can never be used again")}
 
 // ErrReplaced ends a node that still runs although another one has taken its place.
-var ErrReplaced = &base.ClusterError{Id: explain.ClusterRefused, Err: errors.New("another node has taken the place of this one: this data directory can never be used again")}
+var ErrReplaced = &env.ClusterError{Id: explain.ClusterRefused, Err: errors.New("another node has taken the place of this one: this data directory can never be used again")}
 
 // ErrNoSecret is the error of a node that belongs to a cluster and cannot prove that to the other nodes.
-var ErrNoSecret = &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New("this node belongs to a cluster, and has no secret to prove that to the other nodes: " +
+var ErrNoSecret = &env.ClusterError{Id: explain.ClusterSecret, Err: errors.New("this node belongs to a cluster, and has no secret to prove that to the other nodes: " +
 	"if they have certificates, name the directory of this node's own with --certs; " +
 	"otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -90,7 +90,7 @@ func TestReplaceCAUnderLoad(t *testing.T) {
 	for i := range 3 {
 		dir := t.TempDir()
 		must(t, old.WriteNode(dir, fmt.Sprint("n", i), nil))
-		nodes = append(nodes, StartNode(t, t.TempDir(), func(c *base.Config) {
+		nodes = append(nodes, StartNode(t, t.TempDir(), func(c *env.Config) {
 			if c.Certs = dir; i > 0 {
 				c.Join = nodes[0].Addr().String()
 			}
@@ -184,8 +184,8 @@ func TestJoinWithIntermediateAndSecondCA(t *testing.T) {
 		cas = append(cas, c.PEM()...)
 	}
 	must(t, os.WriteFile(filepath.Join(dir, creds.CAFile), cas, 0o600))
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = dir })
-	second := StartNode(t, t.TempDir(), func(c *base.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = dir })
+	second := StartNode(t, t.TempDir(), func(c *env.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
 	c, err := client.Connect(Short(t), second.Addr().String(), client.WithToken(tokenOf(t, first, ca.Admin)))
 	must(t, err)
 	c.Close()

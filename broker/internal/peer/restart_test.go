@@ -8,7 +8,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -56,7 +56,7 @@ func refusesOldCopy(t *testing.T, later func(t *testing.T, n, first *node.Node))
 
 func wantRefusal(t *testing.T, dir string, by *node.Node) {
 	t.Helper()
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir}
+	cfg := env.Config{Address: "127.0.0.1:0", DataDir: dir}
 	InCluster(by)(&cfg)
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
@@ -65,7 +65,7 @@ func wantRefusal(t *testing.T, dir string, by *node.Node) {
 		if n != nil {
 			StopNode(t, n)
 		}
-		if base.ErrorID(err) != explain.ClusterRefused {
+		if env.ErrorID(err) != explain.ClusterRefused {
 			t.Errorf("attempt %d: %v, want %s", attempt+1, err, explain.ClusterRefused)
 		}
 	}

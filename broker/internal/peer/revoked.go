@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -67,7 +67,7 @@ func (ps *Peers) AnnounceKey() {
 	if me := state.Nodes[ps.Identity.Node]; me == nil || me.Key == ps.ownKey() || state.AllRead(cluster.FormatTeams) != nil { // an older leader drops the key
 		return
 	}
-	ctx, cancel := context.WithTimeout(ps.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ps.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := ps.Catalog.Announce(ctx, ps.Member()); err != nil && ps.Ctx.Err() == nil {
 		ps.Log.Info("the cluster does not know this node's new certificate yet; the node tries again", zap.Error(err))

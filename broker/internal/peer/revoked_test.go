@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -29,14 +29,14 @@ func remove(t *testing.T, at, gone *node.Node) {
 	Eventually(t, "the node has left", func() bool { return at.Catalog.State().Nodes[gone.Identity.Node] == nil })
 }
 
-func outlivesRemoval(c *base.Config) { c.Fatal = func(error) {} }
+func outlivesRemoval(c *env.Config) { c.Fatal = func(error) {} }
 
 // The removal of a node revokes its key, so neither its certificate nor a renewed one lets a node join. The audit log has each step.
 func TestRemovalRevokesCertificate(t *testing.T) {
 	t.Parallel()
 	authority, audit := newAuthority(t), filepath.Join(t.TempDir(), "audit")
-	first := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs, c.AuditLog = authority.Dir(), audit })
-	second := StartNode(t, t.TempDir(), outlivesRemoval, func(c *base.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.AuditLog = authority.Dir(), audit })
+	second := StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
 	if first.Catalog.State().Uses(cluster.FormatTeams) {
 		t.Error("the keys of the nodes alone keep older versions out")
 	}
@@ -44,7 +44,7 @@ func TestRemovalRevokesCertificate(t *testing.T) {
 	StopNode(t, second)
 	kept := second.Certs.Path()
 	for range 2 {
-		n, err := TryStart(Short(t), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Certs: kept})
+		n, err := TryStart(Short(t), env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Certs: kept})
 		if n != nil {
 			StopNode(t, n)
 		}
@@ -76,11 +76,11 @@ func TestRemovalWithoutRevocation(t *testing.T) {
 			t.Parallel()
 			ca := NewCA(t)
 			certs := ca.Node("a")
-			nodes := []*node.Node{StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = certs })}
+			nodes := []*node.Node{StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = certs })}
 			if older {
 				certs = ca.Node("b")
 			}
-			nodes = append(nodes, StartNode(t, t.TempDir(), outlivesRemoval, func(c *base.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
+			nodes = append(nodes, StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
 			if older {
 				Announce(t, nodes, cluster.FormatTeams-1)
 				_, err := nodes[0].Catalog.Revoke(t.Context(), cluster.Revocation{Key: strings.Repeat("0", 64)}, "", false)
@@ -102,11 +102,11 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	var ended atomic.Pointer[error]
-	noteEnd := func(c *base.Config) { c.Fatal = func(err error) { ended.Store(&err) } }
+	noteEnd := func(c *env.Config) { c.Fatal = func(err error) { ended.Store(&err) } }
 	endsWith := func(id explain.ID, words string) func() bool {
 		return func() bool {
 			err := ended.Load()
-			return err != nil && base.ErrorID(*err) == id && strings.Contains((*err).Error(), words)
+			return err != nil && env.ErrorID(*err) == id && strings.Contains((*err).Error(), words)
 		}
 	}
 	nodes := StartSecureCluster(t, ca, 3, noteEnd)
@@ -121,7 +121,7 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 		Eventually(t, "the open connections end", linked(false))
 	}
 
-	key, removed := creds.KeyID(third.Certs.Leaf()), &wire.Error{Code: wire.CodeDenied, Value: base.DeniedRemoved}
+	key, removed := creds.KeyID(third.Certs.Leaf()), &wire.Error{Code: wire.CodeDenied, Value: env.DeniedRemoved}
 	for _, harmless := range []struct {
 		what string
 		by   *node.Node
@@ -130,8 +130,8 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 	}{
 		{"one node", first, key, removed},
 		{"the same node again", first, key, removed},
-		{"a node that does not know the CA", second, key, base.CertsError(errors.New("unknown authority"))},
-		{"a refusal of an earlier key", second, "earlier", &wire.Error{Code: wire.CodeDenied, Value: base.DeniedRevoked}},
+		{"a node that does not know the CA", second, key, env.CertsError(errors.New("unknown authority"))},
+		{"a refusal of an earlier key", second, "earlier", &wire.Error{Code: wire.CodeDenied, Value: env.DeniedRevoked}},
 	} {
 		if third.Peers.Expelled(new(harmless.by.Peers.Claim("")), harmless.key, harmless.err) {
 			t.Errorf("%s ends a healthy node", harmless.what)
@@ -149,7 +149,7 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 
 	certs := third.Certs.Path()
 	ca.Issue(certs, third.Certs.Holder())
-	third = StartNode(t, third.Config().DataDir, noteEnd, func(c *base.Config) { c.Certs = certs })
+	third = StartNode(t, third.Config().DataDir, noteEnd, func(c *env.Config) { c.Certs = certs })
 	Eventually(t, "the cluster knows the new key", func() bool {
 		return first.Catalog.State().Nodes[third.Identity.Node].Key == creds.KeyID(third.Certs.Leaf())
 	})

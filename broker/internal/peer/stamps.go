@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -50,7 +50,7 @@ func (s *stamps) note(server raft.ServerID, now disk.Stamp) {
 	s.of[server] = now
 	s.version++
 	if now.Run != old.Run {
-		base.Signal(s.newRun)
+		env.Signal(s.newRun)
 	}
 }
 
@@ -160,7 +160,7 @@ func (ps *Peers) countAgain() error {
 	}
 	me := ps.Member()
 	me.Boot = ps.starts.Now().Count
-	ctx, cancel := context.WithTimeout(ps.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ps.Ctx, env.RequestTimeout)
 	defer cancel()
 	return ps.Catalog.Announce(ctx, me)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -31,7 +31,7 @@ func (pl *Placer) Observe(o *cluster.Observations) {
 		o.Continue(nil) // a new leader may itself have been the one that was cut off
 	}
 	pl.observed.Store(next)
-	base.Signal(pl.planChanged)
+	env.Signal(pl.planChanged)
 }
 
 func (pl *Placer) leadingTerm() storage.Term {

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -20,7 +20,7 @@ import (
 )
 
 // quickAutopilot has the autopilot wait only a second for a node. The nodes share a disk, and it must not matter how full that is.
-func quickAutopilot(c *base.Config) { c.AutopilotDownAfter, c.AutopilotFill = time.Second, 1 }
+func quickAutopilot(c *env.Config) { c.AutopilotDownAfter, c.AutopilotFill = time.Second, 1 }
 
 func votes(n *node.Node, server raft.ServerID) bool {
 	return slices.ContainsFunc(n.Catalog.Group().Members(), func(m raft.Member) bool { return m.Server == server && m.Voter })
@@ -79,7 +79,7 @@ func TestMoveGivesUpTarget(t *testing.T) {
 	for name, harm := range map[string]func(*testing.T, *node.Node){"stops": func(t *testing.T, n *node.Node) { StopNode(t, n) }, "fills": FillDisk} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			nodes := StartCluster(t, 3, quickAutopilot, func(c *base.Config) { c.MoveRate = 1 })
+			nodes := StartCluster(t, 3, quickAutopilot, func(c *env.Config) { c.MoveRate = 1 })
 			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Subjects: []string{"orders.>"}, Replicas: 1})
 			AwaitPlace(t, nodes, st, 1)
 			count := PublishMany(t, LeaderOf(t, nodes[:1], st), 0, 20_000)

@@ -6,8 +6,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -32,7 +32,7 @@ func (pl *Placer) leave(stream uint64) {
 		return
 	}
 	defer unlock()
-	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
 	if pl.Catalog.Confirm(ctx) != nil {
 		return // KeepMembers will try again

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/placement"
@@ -32,7 +32,7 @@ func TestClusterReplacesNode(t *testing.T) {
 	}
 	address := nodes[2].Addr().String()
 	StopNode(t, nodes[2])
-	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) { c.Address, c.Replace = address, 3 })
+	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *env.Config) { c.Address, c.Replace = address, 3 })
 	if again.Self != "3.2" {
 		t.Errorf("the new node is %s, want 3.2", again.Self)
 	}
@@ -164,7 +164,7 @@ func TestOnlyReplicaMoves(t *testing.T) {
 // The node that leads a partition, and with it the move, is killed in the middle. The next leader finishes the move.
 func TestMoveSurvivesItsLeader(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 4, func(c *base.Config) { c.MoveRate = 1 << 20 })
+	nodes := StartCluster(t, 4, func(c *env.Config) { c.MoveRate = 1 << 20 })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	fill(t, leader, st, 4<<20)
@@ -191,7 +191,7 @@ func TestMoveSurvivesItsLeader(t *testing.T) {
 // Two nodes get replicas again that they have removed. The first entry of the log still names them as voters, and they are a majority.
 func TestReturningReplicasElectNobody(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.MoveRate = 1 << 20 })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.MoveRate = 1 << 20 })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	fill(t, leader, st, 8<<20)
@@ -323,7 +323,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 	case <-gone.Failed():
 	case <-t.Context().Done():
 	}
-	if id := base.ErrorID(gone.Err()); id != explain.NodeRemoved {
+	if id := env.ErrorID(gone.Err()); id != explain.NodeRemoved {
 		t.Errorf("it ends with %v (%s)", gone.Err(), id)
 	}
 	for _, n := range nodes[:3] {
@@ -336,13 +336,13 @@ func TestRemovedNodeEnds(t *testing.T) {
 	}
 	gone.Abort()
 	l.finish("s")
-	again := base.Config{Address: "127.0.0.1:0", DataDir: gone.Disk.Data.Dir}
+	again := env.Config{Address: "127.0.0.1:0", DataDir: gone.Disk.Data.Dir}
 	InCluster(nodes[0])(&again)
 	n, err := TryStart(t.Context(), again)
 	if n != nil {
 		StopNode(t, n)
 	}
-	if id := base.ErrorID(err); id != explain.NodeRemoved {
+	if id := env.ErrorID(err); id != explain.NodeRemoved {
 		t.Errorf("it starts again with %v (%s)", err, id)
 	}
 }

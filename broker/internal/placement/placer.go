@@ -7,8 +7,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/raft"
@@ -16,7 +16,7 @@ import (
 
 // Placer does this node's part in moving replicas and leaders.
 type Placer struct {
-	*base.Env
+	*env.Env
 	disk     *disk.Disk
 	guard    *access.Guard
 	peers    *peer.Peers
@@ -37,8 +37,8 @@ type Placer struct {
 }
 
 // New returns the Placer of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas) *Placer {
-	pl := &Placer{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas) *Placer {
+	pl := &Placer{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs}
 	pl.behind.Store(-1)
 	pl.observed.Store(new(observed))
 	pl.removed.Store(new(time.Time))

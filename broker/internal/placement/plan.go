@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -49,7 +49,7 @@ func (pl *Placer) KeepPlan() {
 
 // plan makes the next moves. even is when the replicas were spread evenly, while a rebalance goes on; zero: they are not.
 func (pl *Placer) plan(even *time.Time) error {
-	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := pl.pilot(ctx); err != nil {
 		return err

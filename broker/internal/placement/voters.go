@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -63,7 +63,7 @@ func (pl *Placer) KeepMembers() {
 
 // Wake has KeepMembers look at all partitions. It does not block.
 func (pl *Placer) Wake() {
-	base.Signal(pl.membersChanged)
+	env.Signal(pl.membersChanged)
 }
 
 // followCatalog has one partition follow the catalog. It does not block. It returns whether it has to be called again soon.
@@ -151,7 +151,7 @@ func (pl *Placer) change(p *replica.Partition) {
 // A node removes its data when the catalog says that it has left the group. From then on the group must not take it in again with what it had
 // before. So this leader first makes sure that it knows the catalog as it is now: only the leader can have reported that a node has left.
 func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
-	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := pl.Catalog.Confirm(ctx); err != nil {
 		return false, err
@@ -212,5 +212,5 @@ func (pl *Placer) NodesChanged() {
 	default: // settle will look at the nodes
 	}
 	pl.Wake()
-	base.Signal(pl.planChanged)
+	env.Signal(pl.planChanged)
 }

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,7 +19,7 @@ import (
 // clients go on sending and never read.
 func TestRefusedClientsAreTold(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MaxConnections = 1 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxConnections = 1 })
 	Alive(t, Connect(t, n))
 	var stubborn sync.WaitGroup
 	for range 2 * port.MaxRefused {
@@ -52,7 +52,7 @@ func TestRefusedClientsAreTold(t *testing.T) {
 
 // A client that was refused and stays does not delay the end of the node.
 func TestRefusedClientsDoNotHoldStop(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MaxConnections = 1 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxConnections = 1 })
 	Connect(t, n).Conn.Close()
 	Eventually(t, "nobody is connected", func() bool { return n.Connections.Load() == 0 })
 	Connect(t, n)
@@ -69,7 +69,7 @@ func TestRefusedClientsDoNotHoldStop(t *testing.T) {
 // A refused connection stays open for a bounded time.
 func TestRefusedClientsAreLetGo(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MaxConnections = 1 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxConnections = 1 })
 	Connect(t, n)
 	p := Dial(t, n)
 	p.RecvError(wire.CodeOverloaded)
@@ -88,7 +88,7 @@ func TestRefusedClientsAreLetGo(t *testing.T) {
 func TestAcceptingIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
-		a := port.NewAcceptor(&port.Port{Env: &base.Env{Ctx: ctx}}, nil)
+		a := port.NewAcceptor(&port.Port{Env: &env.Env{Ctx: ctx}}, nil)
 		began := time.Now()
 		for range port.AcceptBurst / port.AcceptCost {
 			a.Throttle()

@@ -14,14 +14,14 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 // Clients, however many, do not keep an operator from the admin address.
 func TestAdminBesideAllClients(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress, c.MaxConnections = "127.0.0.1:0", 1 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress, c.MaxConnections = "127.0.0.1:0", 1 })
 	Connect(t, n)
 	resp, err := http.Get("http://" + n.Port.AdminAddr().String() + "/livez")
 	if err != nil {
@@ -35,7 +35,7 @@ func TestAdminBesideAllClients(t *testing.T) {
 
 // With an admin address, HTTP and the admin API are served only there. Clients still use the client port, also over gRPC.
 func TestAdminAddress(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress = "127.0.0.1:0" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	for at, want := range map[string]int{n.Port.AdminAddr().String(): http.StatusOK, n.Addr().String(): http.StatusMisdirectedRequest} {
@@ -83,7 +83,7 @@ func TestAdminAddress(t *testing.T) {
 }
 
 func TestAdminAddressIsChecked(t *testing.T) {
-	if _, err := TryStart(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: "0.0.0.0:0"}); err == nil || !strings.Contains(err.Error(), "insecure") {
+	if _, err := TryStart(t.Context(), env.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: "0.0.0.0:0"}); err == nil || !strings.Contains(err.Error(), "insecure") {
 		t.Errorf("an admin address that others can reach: %v", err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -91,14 +91,14 @@ func TestAdminAddressIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if _, err := TryStart(t.Context(), base.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: l.Addr().String()}); err == nil || !strings.Contains(err.Error(), "in use") {
+	if _, err := TryStart(t.Context(), env.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: l.Addr().String()}); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("an admin address in use: %v", err)
 	}
 }
 
 // A connection that is accepted while the port closes is closed, and the port does not wait for it.
 func TestAdminAddressCloses(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress = "127.0.0.1:0" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
 	n.Port.CloseAdminPort()
 	ours, theirs := net.Pipe()
 	n.Connections.Add(1)

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 )
 
@@ -25,7 +25,7 @@ func TestHTTPOnThePort(t *testing.T) {
 	}
 	body, _ := io.ReadAll(resp.Body)
 	resp.Body.Close()
-	if resp.StatusCode != 200 || !strings.Contains(string(body), base.Version) {
+	if resp.StatusCode != 200 || !strings.Contains(string(body), env.Version) {
 		t.Errorf("/version: %d %q", resp.StatusCode, body)
 	}
 
@@ -35,7 +35,7 @@ func TestHTTPOnThePort(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if body, _ := io.ReadAll(slow.Conn); !strings.HasPrefix(string(body), "HTTP/1.0 200 OK") || !strings.Contains(string(body), base.Version) {
+	if body, _ := io.ReadAll(slow.Conn); !strings.HasPrefix(string(body), "HTTP/1.0 200 OK") || !strings.Contains(string(body), env.Version) {
 		t.Errorf("a byte at a time: %q", body)
 	}
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -46,7 +46,7 @@ func TestTLSCluster(t *testing.T) {
 	nodes := []*node.Node{StartSecure(t, ca)}
 	for i := range 2 {
 		certs := ca.Node(fmt.Sprint("n", i+2))
-		nodes = append(nodes, StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
+		nodes = append(nodes, StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
 	}
 	for _, n := range nodes {
 		Eventually(t, "all nodes vote for the catalog", func() bool {

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -92,11 +92,11 @@ func TestTLSNodeCertificates(t *testing.T) {
 			c.URIs, c.DNSNames = nil, []string{"n1.example.org", "localhost"}
 		}), "URI:tidewire://node/NAME"},
 	} {
-		n, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: tc.certs})
+		n, err := TryStart(t.Context(), env.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: tc.certs})
 		if n != nil {
 			StopNode(t, n)
 		}
-		if base.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
+		if env.ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
 			t.Errorf("%s: %v, want %q", name, err, tc.why)
 		}
 	}
@@ -128,7 +128,7 @@ func TestTLSPlainClients(t *testing.T) {
 
 // TestTLSOnPlainNode connects with TLS to a node without certificates.
 func TestTLSOnPlainNode(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress = "127.0.0.1:0" })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
 	for _, address := range []net.Addr{n.Addr(), n.Port.AdminAddr()} {
 		c, err := tls.Dial("tcp", address.String(), &tls.Config{InsecureSkipVerify: true})
 		if err == nil {
@@ -152,7 +152,7 @@ func TestTLSOnPlainNode(t *testing.T) {
 // TestTLSSilence has clients say nothing before, in and after the handshake.
 func TestTLSSilence(t *testing.T) {
 	ca := NewCA(t)
-	n := StartSecure(t, ca, func(c *base.Config) { c.HandshakeTimeout = time.Second }) // enough for the third client, which finishes its handshake
+	n := StartSecure(t, ca, func(c *env.Config) { c.HandshakeTimeout = time.Second }) // enough for the third client, which finishes its handshake
 	p := Dial(t, n)
 	p.RecvEnd()
 	p = Dial(t, n)
@@ -163,7 +163,7 @@ func TestTLSSilence(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.RecvError(wire.CodeIdle)
-	if got := n.Closures[base.ClosedHandshake].Load(); got != 3 {
+	if got := n.Closures[env.ClosedHandshake].Load(); got != 3 {
 		t.Errorf("%d connections closed for their silence, want 3", got)
 	}
 }
@@ -173,7 +173,7 @@ func TestTLSHalfOpen(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	const most = 100
-	n := StartSecure(t, ca, func(c *base.Config) { c.HandshakeTimeout, c.MaxConnections = time.Hour, 4*most })
+	n := StartSecure(t, ca, func(c *env.Config) { c.HandshakeTimeout, c.MaxConnections = time.Hour, 4*most })
 	certs := ca.Client("admin")
 	var first *WireClient
 	for i := range 1000 {
@@ -238,7 +238,7 @@ func TestTLSRoles(t *testing.T) {
 func TestTLSReload(t *testing.T) {
 	ca := NewCA(t)
 	certs, client := ca.Node("n1"), ca.Client("admin")
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs = certs })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = certs })
 	old := ConnectTLS(t, n, client)
 	serial := func(p *WireClient) string {
 		return p.Conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.String()
@@ -260,13 +260,13 @@ func TestForgottenCertificates(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
 	StopNode(t, n)
-	_, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir})
-	if base.ErrorID(err) != explain.CertsForgotten || !strings.Contains(err.Error(), n.Certs.Path()) || !strings.Contains(err.Error(), "--certs") {
+	_, err := TryStart(t.Context(), env.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir})
+	if env.ErrorID(err) != explain.CertsForgotten || !strings.Contains(err.Error(), n.Certs.Path()) || !strings.Contains(err.Error(), "--certs") {
 		t.Errorf("without certificates: %v", err)
 	}
-	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *base.Config) { c.Certs = ca.Node("n1") }))
-	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *base.Config) { c.Insecure = true }))
-	if _, err := TryStart(t.Context(), base.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir}); base.ErrorID(err) != explain.CertsForgotten {
+	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *env.Config) { c.Certs = ca.Node("n1") }))
+	StopNode(t, StartNode(t, n.Disk.Data.Dir, func(c *env.Config) { c.Insecure = true }))
+	if _, err := TryStart(t.Context(), env.Config{Address: "127.0.0.1:0", DataDir: n.Disk.Data.Dir}); env.ErrorID(err) != explain.CertsForgotten {
 		t.Errorf("after a start with Insecure: %v", err)
 	}
 }

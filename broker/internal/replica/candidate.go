@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -35,7 +35,7 @@ type Candidate struct {
 func (c *Candidate) Complete(at *cluster.Partition) bool {
 	// A learner that replaces the other voter cannot have formed a majority with it.
 	third := func(learner raft.ServerID) bool {
-		return !slices.ContainsFunc(c.Voters, func(v raft.ServerID) bool { return base.NumberIn(v) == base.NumberIn(learner) })
+		return !slices.ContainsFunc(c.Voters, func(v raft.ServerID) bool { return env.NumberIn(v) == env.NumberIn(learner) })
 	}
 	return len(at.Nodes) == 2 && at.Target == nil && at.Recovery == nil &&
 		len(c.Voters) == 2 && c.Votes() && !c.Doubt && !slices.ContainsFunc(c.Learners, third)

@@ -17,7 +17,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -30,11 +30,11 @@ import (
 )
 
 // startSwitched runs three nodes that a switch connects. Each has a replica of the stream s, which has one record.
-func startSwitched(t *testing.T, change ...func(*base.Config)) (sw *nodeswitch.Switch, st *cluster.Stream, leader *node.Node, followers []*node.Node) {
+func startSwitched(t *testing.T, change ...func(*env.Config)) (sw *nodeswitch.Switch, st *cluster.Stream, leader *node.Node, followers []*node.Node) {
 	t.Helper()
 	sw = nodeswitch.New(t)
 	free := NewAlike(t, 3, nil).Addresses
-	nodes := StartCluster(t, 3, append(change, func(c *base.Config) {
+	nodes := StartCluster(t, 3, append(change, func(c *env.Config) {
 		c.Address, free = free[0], free[1:]
 		c.Advertise = sw.Port(c.Address)
 	})...)
@@ -292,7 +292,7 @@ func TestFullFollowerSendsReadersAway(t *testing.T) {
 // A leader stops although it can neither commit its last record nor lose its majority.
 func TestLeaderStopsWhileFollowerIsFull(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.DrainTimeout = 100 * time.Millisecond })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.DrainTimeout = 100 * time.Millisecond })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	leader := LeaderOf(t, nodes, st)
 	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -190,7 +190,7 @@ func (rs *Replicas) FoundDamage(p *Partition, c *storage.CorruptError) {
 	if !p.Damage.add(c) {
 		return
 	}
-	base.Signal(rs.damageFound)
+	env.Signal(rs.damageFound)
 }
 
 // DamagedRecords are damaged records of a partition, as a node tells others and its operator.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/raft"
@@ -193,8 +193,8 @@ func (e *Erasures) All() []erase.Erasure {
 
 // ErasuresChanged wakes the goroutines that sweep partitions and end erasures. It does not block.
 func (rs *Replicas) ErasuresChanged() {
-	base.Signal(rs.SweepSoon)
-	base.Signal(rs.EndSoon)
+	env.Signal(rs.SweepSoon)
+	env.Signal(rs.EndSoon)
 }
 
 // unswept returns the erasures whose records may still be here, and the present value of Partition.Restored plus refills.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
@@ -28,7 +28,7 @@ func TestRecordsExpire(t *testing.T) {
 	var ahead atomic.Int64
 	clock := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	dir := t.TempDir()
-	configure := func(c *base.Config) { c.Clock, c.KeepInterval = clock, time.Hour }
+	configure := func(c *env.Config) { c.Clock, c.KeepInterval = clock, time.Hour }
 	n := StartNode(t, dir, configure)
 	ctx := t.Context()
 	connect := func() *client.Client {
@@ -148,7 +148,7 @@ func TestRecordsExpire(t *testing.T) {
 func TestExpiredValueIsDeletion(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
-	n := StartNode(t, t.TempDir(), ServeNATS, func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) {
 		c.Clock, c.KeepInterval = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }, time.Hour
 	})
 	ctx := t.Context()
@@ -281,7 +281,7 @@ func TestWatchTellsOfExpiry(t *testing.T) {
 	t.Parallel()
 	var now atomic.Int64
 	now.Store(time.Now().Add(-time.Hour).UnixMilli()) // by the clock of the client, all values have expired at once
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock, c.KeepInterval = func() time.Time { return time.UnixMilli(now.Load()) }, time.Hour
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-func readsDisk(c *base.Config) { c.HotMemory = 1 }
+func readsDisk(c *env.Config) { c.HotMemory = 1 }
 
 // sealed publishes records, each in an entry of its own, and seals their segment on all nodes.
 func sealed(t *testing.T, nodes []*node.Node, spec cluster.StreamSpec, messages ...Message) (*cluster.Stream, *node.Node) {

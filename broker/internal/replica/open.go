@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/tier"
@@ -42,7 +42,7 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 	}
 	defer unlock()
 	if rs.Ctx.Err() != nil {
-		return base.ErrDraining // close has already closed all partitions
+		return env.ErrDraining // close has already closed all partitions
 	}
 	// The stream may have been deleted meanwhile. stopStream runs after the catalog has noted the deletion, and waits for the lock. So
 	// either the deletion is seen here, or stopStream stops what is started here.
@@ -51,7 +51,7 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
 	}
 	err = rs.startPartitions(ctx, streamParallel, now)
-	if err != nil && base.ToWire(err) == nil && now.Replicas > 2 {
+	if err != nil && env.ToWire(err) == nil && now.Replicas > 2 {
 		rs.logFailedStart(st, err)
 		return nil
 	}
@@ -313,7 +313,7 @@ func (rs *Replicas) StartHere(st *cluster.Stream) {
 
 // tryStart starts this node's replicas of a stream. It logs errors, as no caller waits for them.
 func (rs *Replicas) tryStart(st *cluster.Stream) {
-	ctx, cancel := context.WithTimeout(rs.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(rs.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
 		rs.logFailedStart(st, err)

@@ -13,8 +13,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -25,7 +25,7 @@ import (
 // A stream is undeleted while a node is still closing it. The node serves it again.
 func TestClusterUndeletesWhileClosing(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.KeepInterval = time.Hour })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.KeepInterval = time.Hour })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	other := nodes[1]
 	before := ReplicaOn(t, other, st)
@@ -57,7 +57,7 @@ func TestClusterUndeletesWhileClosing(t *testing.T) {
 func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	g := NewGate("many")
 	dir := t.TempDir()
-	n := StartNode(t, dir, func(c *base.Config) { c.Logger = zap.New(g) })
+	n := StartNode(t, dir, func(c *env.Config) { c.Logger = zap.New(g) })
 	p := Connect(t, n)
 	p.Create(wire.CreateStream{Name: "many", Partitions: 4})
 	many := n.Catalog.State().Stream("many")
@@ -93,7 +93,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	const partitions = 4 * replica.StartParallel
 	g := NewGate("many")
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Logger = zap.New(g) })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Logger = zap.New(g) })
 	held := func() { // waits until as many of its partitions are under way as may be
 		for range replica.StreamParallel {
 			select {
@@ -165,7 +165,7 @@ func TestManyPartitions(t *testing.T) {
 		t.Errorf("%d partitions", len(st.Partitions))
 	}
 	StopNode(t, n)
-	n = StartNode(t, dir, func(c *base.Config) { c.MemoryLimit = 512 << 20 }) // room for 4,096
+	n = StartNode(t, dir, func(c *env.Config) { c.MemoryLimit = 512 << 20 }) // room for 4,096
 	p = Connect(t, n)
 	p.Send((&wire.CreateStream{Name: "more", Partitions: 3997}).AppendTo(nil, p.Next()))
 	if e := p.RecvError(wire.CodeLimit); e.Value != 4096 {
@@ -177,7 +177,7 @@ func TestManyPartitions(t *testing.T) {
 // More replicas of a stream need room as new partitions do.
 func TestMoreReplicasNeedRoom(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.MemoryLimit = 64 << 20 }) // room for 512
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.MemoryLimit = 64 << 20 }) // room for 512
 	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "wide", Partitions: 513, Replicas: 1})
 	_, err := Operator(nodes[0]).UpdateStream(t.Context(), "wide", cluster.StreamUpdate{Replicas: new(uint8(3))}, false)
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.CodeLimit || e.Value != 512 {
@@ -195,7 +195,7 @@ func TestMissingPartitionIsRefused(t *testing.T) {
 	if err := os.Rename(gone, away); err != nil {
 		t.Fatal(err)
 	}
-	if err := Refused(t, base.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.Is(err, base.ErrDataDir) || !strings.Contains(err.Error(), `partitions/1 (stream "a", partition 0) is missing`) {
+	if err := Refused(t, env.Config{Address: "127.0.0.1:0", DataDir: dir}); !errors.Is(err, env.ErrDataDir) || !strings.Contains(err.Error(), `partitions/1 (stream "a", partition 0) is missing`) {
 		t.Errorf("%v", err)
 	}
 	if _, err := os.Stat(gone); !errors.Is(err, os.ErrNotExist) {

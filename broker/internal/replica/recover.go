@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -111,7 +111,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 
 // confirmed returns a stream as it is now; nil if it is deleted, or if the catalog has no leader.
 func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *cluster.Stream {
-	ctx, cancel := context.WithTimeout(ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
 	if rs.Ctx.Err() != nil || rs.Catalog.Confirm(ctx) != nil {
 		return nil
@@ -124,7 +124,7 @@ func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *cluster.Strea
 
 // recoverPartition takes the remaining steps for a partition that ToRecover has named, and leaves it closed.
 func (rs *Replicas) recoverPartition(ctx context.Context, st *cluster.Stream, number int, log *zap.Logger) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
 	at, r := &st.Partitions[number], cluster.Recovery{Node: rs.Identity.Node, Server: rs.Self}
 	switch p := rs.Partitions.Group(at.Group); {

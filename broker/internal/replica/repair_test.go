@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -28,7 +28,7 @@ func problems(t *testing.T, n *node.Node) string {
 // Each node finds the damage of its disk by itself, and fetches the records again. What is damaged everywhere is reported by its offsets.
 func TestClusterRepairsDamage(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.HotMemory = 1 })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.HotMemory = 1 })
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
 	leader := LeaderOf(t, nodes, st)
 	value := func(i int) string { return fmt.Sprintf("record %d %s", i, strings.Repeat("x", 1000)) }
@@ -88,7 +88,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 // Old records of a stream that keeps only the newest ones of each key differ between the replicas. Damage goes there too.
 func TestClusterRepairsLatest(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
 	client := ConnectLatest(t, nodes[0])
 	st := client.Create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})
 	leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
@@ -121,7 +121,7 @@ func TestClusterRepairsErased(t *testing.T) {
 	t.Parallel()
 	for _, keep := range []uint32{0, 64} {
 		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
-			nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
+			nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
 			st := ConnectLatest(t, nodes[0]).Create(wire.CreateStream{Name: "users", Subjects: []string{"users.>"}, Replicas: 3, KeepLatest: keep})
 			leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
 			var d Diary

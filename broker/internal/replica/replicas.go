@@ -4,8 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/raft"
@@ -13,7 +13,7 @@ import (
 
 // Replicas are the partitions of which this node has a replica.
 type Replicas struct {
-	*base.Env
+	*env.Env
 	disk  *disk.Disk
 	peers *peer.Peers
 
@@ -35,8 +35,8 @@ type Replicas struct {
 }
 
 // New returns the Replicas of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
-	rs := &Replicas{Env: env, disk: dk, peers: ps}
+func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
+	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps}
 	rs.Partitions.init()
 	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(latestMemory)
 	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)

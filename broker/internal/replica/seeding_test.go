@@ -19,7 +19,7 @@ import (
 
 	"github.com/tidewire/tidewire/archive"
 	"github.com/tidewire/tidewire/backup"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -47,7 +47,7 @@ type seedScene struct {
 }
 
 func newSeedScene(t *testing.T) *seedScene {
-	s := &seedScene{t: t, dir: t.TempDir(), leader: StartCluster(t, 1, func(c *base.Config) { c.SegmentBytes = 256 << 10 })[0]}
+	s := &seedScene{t: t, dir: t.TempDir(), leader: StartCluster(t, 1, func(c *env.Config) { c.SegmentBytes = 256 << 10 })[0]}
 	s.stream = CreateOn(t, s.leader, cluster.StreamSpec{Name: "orders"})
 	c, err := client.Connect(t.Context(), s.leader.Addr().String())
 	s.must(err)
@@ -98,7 +98,7 @@ func (s *seedScene) forge(part int) {
 func (s *seedScene) join(store string) *observer.ObservedLogs {
 	t := s.t
 	core, logs := observer.New(zap.InfoLevel)
-	n := StartNode(t, t.TempDir(), InCluster(s.leader), func(c *base.Config) { c.BackupStore, c.Logger = store, zap.New(core) })
+	n := StartNode(t, t.TempDir(), InCluster(s.leader), func(c *env.Config) { c.BackupStore, c.Logger = store, zap.New(core) })
 	theirs := ReplicaOn(t, s.leader, s.stream).Raft.Log()
 	var entries []storage.Entry
 	s.must(theirs.Scan(theirs.Bounds().First, theirs.Bounds().Last, func(e storage.Entry) error {

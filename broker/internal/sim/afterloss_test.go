@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -136,7 +136,7 @@ func TestLostRecordIsNoDuplicate(t *testing.T) {
 
 func TestTieringPassesADismissedLoss(t *testing.T) {
 	w, objects, acked := newWorld(t), t.TempDir(), ledger{}
-	w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }
+	w.configure = func(_ *machine, c *env.Config) { c.TieringStore = objects }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a", Tiering: &adminv1.Tiering{LocalBytes: 1}})
 	w.publishNamed(acked, "first", "doomed", "third")
@@ -241,7 +241,7 @@ func TestAdviceForTwoReplicas(t *testing.T) {
 
 func TestAdviceWhileTheFormatIsHeldBack(t *testing.T) {
 	w := newWorld(t)
-	w.configure = func(_ *machine, c *base.Config) { c.MaxFormat = 15 }
+	w.configure = func(_ *machine, c *env.Config) { c.MaxFormat = 15 }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a", Replicas: 2})
 	w.placeOn("a", 2, 3)[1].cutPower()

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -33,7 +33,7 @@ var (
 // newSpreadCluster returns a cluster with the stream a, and with these links between the nodes and to the clients.
 func newSpreadCluster(t *testing.T, nodes int, between, toClients Link) *world {
 	w := newWorld(t)
-	w.configure = func(_ *machine, c *base.Config) {
+	w.configure = func(_ *machine, c *env.Config) {
 		c.MemoryLimit, c.SegmentBytes, c.PoolBytes, c.MinFree = 2<<30, 8<<20, 0, 1<<30
 	}
 	w.link = between

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -128,7 +128,7 @@ func (w *world) storeRecords(replicas uint32) (check func()) {
 
 func TestCrashInFirstStartAlone(t *testing.T) {
 	atEveryStep(t, func(p *crashPoint) {
-		p.configure = func(_ *machine, cfg *base.Config) { cfg.Secret = "" }
+		p.configure = func(_ *machine, cfg *env.Config) { cfg.Secret = "" }
 		m := p.addMachine()
 		p.interrupt(m, m.start)
 		p.storeRecords(1)()
@@ -148,7 +148,7 @@ func TestCrashOfLastListedNode(t *testing.T)  { crashOfListedNode(t, 2) }
 
 func crashOfListedNode(t *testing.T, victim int) {
 	atEveryStep(t, func(p *crashPoint) {
-		p.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Nodes = "", p.addresses(clientPort, nil) }
+		p.configure = func(_ *machine, cfg *env.Config) { cfg.Join, cfg.Nodes = "", p.addresses(clientPort, nil) }
 		for range 3 {
 			p.addMachine()
 		}

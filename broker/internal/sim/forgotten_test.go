@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -110,7 +110,7 @@ func TestCorruptionAtTheStartOfEachCatalog(t *testing.T) {
 			}
 		}
 	}
-	w.configure = func(_ *machine, c *base.Config) { c.Join = "" }
+	w.configure = func(_ *machine, c *env.Config) { c.Join = "" }
 	w.recoversWith(acked)
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
@@ -28,7 +28,7 @@ func TestAbandonedReplace(t *testing.T) {
 	asked.kill()
 	asked.start() // a node that starts lets requests wait; a running one soon refuses them
 	time.Sleep(500 * time.Millisecond)
-	w.configure = func(m *machine, cfg *base.Config) {
+	w.configure = func(m *machine, cfg *env.Config) {
 		if m != first {
 			cfg.Join, cfg.Replace = asked.address(), lost.id
 		}
@@ -61,7 +61,7 @@ func TestAbandonedReplaceIsOvertaken(t *testing.T) {
 	time.Sleep(time.Second)
 	late.isolate()
 	spare := w.addMachine()
-	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Replace = late.address(), lost.id }
+	w.configure = func(_ *machine, cfg *env.Config) { cfg.Join, cfg.Replace = late.address(), lost.id }
 	spare.start()
 	time.Sleep(100 * time.Millisecond)
 	spare.cutPower()
@@ -168,7 +168,7 @@ func TestReplaceRightAfterAPowerCut(t *testing.T) {
 	w := newCluster(t, 3)
 	lost := w.machines[2]
 	lost.cutPower()
-	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Replace = w.machines[0].address(), lost.id }
+	w.configure = func(_ *machine, cfg *env.Config) { cfg.Join, cfg.Replace = w.machines[0].address(), lost.id }
 	spare := w.addMachine()
 	spare.start()
 	w.await("replacement", 10*time.Second, func() error {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 
-	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 )
 
 // loops replaces gnet's engine, whose epoll_wait would keep virtual time from advancing.

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -179,7 +179,7 @@ func TestRecoveryKeepsOlderRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, objects := newWorld(t), t.TempDir()
-			w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }
+			w.configure = func(_ *machine, c *env.Config) { c.TieringStore = objects }
 			w.boot(5)
 			w.create(stream)
 			acked := w.loseMajority()

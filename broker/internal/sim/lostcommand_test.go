@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -50,7 +50,7 @@ func TestAcksOfALostConsumerReachNoOther(t *testing.T) {
 // Only that entry says where in object storage the records are.
 func TestTieredRecordsOutliveTheirLostEntry(t *testing.T) {
 	w, objects, acked := newWorld(t), t.TempDir(), ledger{}
-	w.configure = func(_ *machine, c *base.Config) { c.TieringStore = objects }
+	w.configure = func(_ *machine, c *env.Config) { c.TieringStore = objects }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a", Tiering: &adminv1.Tiering{LocalBytes: 1}})
 	for c := w.connect(); w.leader("a").replica(1, 0).Raft.Log().Bounds().Segments < 2; {

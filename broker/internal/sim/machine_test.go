@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
@@ -102,7 +102,7 @@ func (m *machine) start() {
 	go func() {
 		defer os.RemoveAll(cfg.DataDir) // the crash has copied it
 		var err error
-		if p.node, err = node.Start(ctx, p.host, cfg, base.Version); err != nil {
+		if p.node, err = node.Start(ctx, p.host, cfg, env.Version); err != nil {
 			m.exit(p, err)
 			return
 		}
@@ -111,8 +111,8 @@ func (m *machine) start() {
 	}()
 }
 
-func (m *machine) config(p *process) base.Config {
-	cfg := base.Config{
+func (m *machine) config(p *process) env.Config {
+	cfg := env.Config{
 		Address: m.address(), NATSAddress: m.ip.String() + natsPort, KafkaEnabled: true,
 		Secret: "a secret of the tests", Join: m.w.addresses(clientPort, m),
 		DataDir: m.disk.Dir(), SegmentBytes: 16 << 10, PoolBytes: 128 << 10, MinFree: minFree,

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -39,7 +39,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 	m.mayExit = func(err error) bool { exit = err; return true }
 	m.start()
 	w.await("refusal", 10*time.Second, func() error {
-		if exit == nil || base.ErrorID(exit) != explain.ClusterRefused {
+		if exit == nil || env.ErrorID(exit) != explain.ClusterRefused {
 			return fmt.Errorf("the node has exited with %v", exit)
 		}
 		return nil

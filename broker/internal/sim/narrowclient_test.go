@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	"github.com/tidewire/tidewire/internal/link"
@@ -84,7 +84,7 @@ func TestNarrowClientLink(t *testing.T) {
 // newTLSCluster returns a cluster with the stream a on its first three nodes, a client, and that client's certificates.
 func newTLSCluster(t *testing.T, nodes int) (*world, *client.Client, string) {
 	w, authority := newWorld(t), must(ca.Init(t.TempDir()))
-	w.configure = func(m *machine, c *base.Config) {
+	w.configure = func(m *machine, c *env.Config) {
 		c.Certs, c.Secret = t.TempDir(), ""
 		w.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "certificate")
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -26,7 +26,7 @@ func zoneLink(bytesPerSecond int) Link { return Link{zoneTrip / 2, 1, bytesPerSe
 // newCopyCluster returns three nodes with large segments, and a stream a.
 func newCopyCluster(t *testing.T, moveRate int64, s *adminv1.Stream) *world {
 	w := newWorld(t)
-	w.configure = func(_ *machine, c *base.Config) { c.SegmentBytes, c.MoveRate, c.MemoryLimit = 4<<20, moveRate, 2<<30 }
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.MoveRate, c.MemoryLimit = 4<<20, moveRate, 2<<30 }
 	w.boot(3)
 	s.Name = "a"
 	w.create(s)
@@ -114,7 +114,7 @@ func TestNarrowLinksKeepTheirLeaders(t *testing.T) {
 			var options []client.Option
 			if secure {
 				authority := must(ca.Init(t.TempDir()))
-				w.configure = func(m *machine, c *base.Config) {
+				w.configure = func(m *machine, c *env.Config) {
 					c.Certs, c.Secret = t.TempDir(), ""
 					w.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "certificate")
 				}

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -50,7 +50,7 @@ func (r *trial) restoreOldCopy(*machine) {
 	}
 	r.keepCut()
 	m.mayExit = func(err error) bool {
-		if base.ErrorID(err) != explain.ClusterRefused || m.replace {
+		if env.ErrorID(err) != explain.ClusterRefused || m.replace {
 			return isDiskError(err)
 		}
 		if m.disk.OnStep != nil {
@@ -75,7 +75,7 @@ func (r *trial) restoreOldCopy(*machine) {
 // unawareOfCopy returns the other machines whose disks have no stamp of the victim that is later than the copy.
 func (r *trial) unawareOfCopy() (unaware []*machine) {
 	copied := must(strconv.ParseUint(string(r.oldCopy.files.ReadFile(disk.StartsFile)[:20]), 10, 64))
-	victim := base.Identity{Node: uint64(r.victim.id), Incarnation: 1}
+	victim := env.Identity{Node: uint64(r.victim.id), Incarnation: 1}
 	for _, m := range r.machines {
 		synced := disk.Dir{Fs: m.disk.Files().Image(0)}
 		if seen, _ := synced.ReadPeers(); m != r.victim && seen[victim.Server()].Count <= copied {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -39,7 +39,7 @@ func newForgetting(t *testing.T, victimLeads bool, between func(victim *machine)
 	w.publishMore(c, "a", 10, f.acked)
 	f.victim.mayExit = func(err error) bool {
 		f.refusals++
-		return base.ErrorID(err) == explain.ClusterRefused
+		return env.ErrorID(err) == explain.ClusterRefused
 	}
 	return f
 }

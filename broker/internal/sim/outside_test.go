@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -40,7 +40,7 @@ type outsider struct {
 func newOutsider(t *testing.T) (*world, *outsider) {
 	w := newWorld(t)
 	o := &outsider{w, w.newHost(), map[int]string{1: "a.example", 2: "b.example", 3: "c.example"}}
-	w.configure = func(m *machine, cfg *base.Config) {
+	w.configure = func(m *machine, cfg *env.Config) {
 		if name := o.names[m.id]; name != "" {
 			cfg.ExternalAdvertise, cfg.ExternalAddress = name+":443", m.ip.String()+externalPort
 			cfg.NATSExternalAdvertise = name + externalNATSPort

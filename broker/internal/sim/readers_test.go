@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -22,7 +22,7 @@ func (m *machine) zone() string { return fmt.Sprint("zone-", m.id) }
 // newZones returns a cluster with a zone for each node, and the leader and a follower of its stream a.
 func newZones(t *testing.T) (w *world, leader, follower *machine) {
 	w = newWorld(t)
-	w.configure = func(m *machine, cfg *base.Config) { cfg.Zone = m.zone() }
+	w.configure = func(m *machine, cfg *env.Config) { cfg.Zone = m.zone() }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a"})
 	time.Sleep(10 * time.Second)

@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -158,7 +158,7 @@ func TestRoutesThatMissTheLeader(t *testing.T) {
 func TestRoutesToAnotherCluster(t *testing.T) {
 	d := newDetour(t)
 	w, streams := d.w, []string{"a", "b", "c"}
-	w.configure = func(_ *machine, cfg *base.Config) { cfg.Join, cfg.Secret = "", "" }
+	w.configure = func(_ *machine, cfg *env.Config) { cfg.Join, cfg.Secret = "", "" }
 	other := w.addMachine()
 	other.start()
 	w.await("start", patience, other.started)
@@ -189,7 +189,7 @@ func TestRoutesToAnotherCluster(t *testing.T) {
 func TestRoutesWithOneAdvertisedAddress(t *testing.T) {
 	const balancer = "balancer:7430"
 	w, turn := newWorld(t), 0
-	w.configure = func(_ *machine, cfg *base.Config) { cfg.ExternalAdvertise = balancer }
+	w.configure = func(_ *machine, cfg *env.Config) { cfg.ExternalAdvertise = balancer }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a"})
 	d := &detour{w: w, host: w.newHost()}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 )
 
 // These flags replace choices of the seed.
@@ -71,7 +71,7 @@ func (r *trial) bootRandomCluster() {
 		r.t.Fatalf("-nodes %d: want 3 to 9", nodes)
 	}
 	segmentBytes, objects := int64(8<<10)<<rand.N(4), r.t.TempDir()
-	r.configure = func(_ *machine, c *base.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
+	r.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
 	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes", nodes, r.link.Delay, r.syncTime, segmentBytes)

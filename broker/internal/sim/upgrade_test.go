@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -133,7 +133,7 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			w, limit := newWorld(t), previousFormat
-			w.configure = func(m *machine, cfg *base.Config) {
+			w.configure = func(m *machine, cfg *env.Config) {
 				if m.id == nodes {
 					cfg.MaxFormat = limit
 				}
@@ -176,7 +176,7 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 // eb67400 stores no doubt for a new replica. A half-copied log names its node as the voter that it once was.
 func TestUpgradeDoubtsHalfCopiedReplicas(t *testing.T) {
 	w, acked := newWorld(t), ledger{}
-	w.configure = func(_ *machine, c *base.Config) { c.MoveRate = 10 << 10 }
+	w.configure = func(_ *machine, c *env.Config) { c.MoveRate = 10 << 10 }
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a"})
 	w.publishMore(w.connect(), "a", 1000, acked)

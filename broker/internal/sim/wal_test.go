@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -56,7 +56,7 @@ func (w *world) steady(c *client.Client, rate int, d time.Duration) (times []tim
 func TestSteadyLoadOnManyPartitions(t *testing.T) {
 	const partitions, rate, seconds = 1000, 5000, 6
 	w := newWorld(t)
-	w.configure = func(_ *machine, c *base.Config) { c.SegmentBytes, c.MemoryLimit = 0, 1<<30 }
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.MemoryLimit = 0, 1<<30 }
 	w.boot(cmp.Or(*flagNodes, 1))
 	w.create(&adminv1.Stream{Name: "a", Partitions: partitions})
 	c, m := w.connect(), w.machines[0]
@@ -185,7 +185,7 @@ func TestFailedCheckpointStopsTheNode(t *testing.T) {
 func TestFullDiskWithRecordsInTheWAL(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		w := newWorld(t)
-		w.configure = func(_ *machine, c *base.Config) { c.SegmentBytes = 0 }
+		w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes = 0 }
 		w.boot(1)
 		w.create(&adminv1.Stream{Name: "a", Partitions: 10})
 		m := w.machines[0]
@@ -218,7 +218,7 @@ func TestWALDeletedUnderARunningNode(t *testing.T) {
 	w, acked := newCluster(t, 1), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	m, exits := w.machines[0], 0
-	m.mayExit = func(err error) bool { exits++; return errors.Is(err, base.ErrDataDirLost) }
+	m.mayExit = func(err error) bool { exits++; return errors.Is(err, env.ErrDataDirLost) }
 	for _, name := range walFiles {
 		m.disk.Files().Delete(name)
 	}
@@ -231,7 +231,7 @@ func TestWALDeletedUnderARunningNode(t *testing.T) {
 // Builds without a WAL read only format 1 of the identity.
 func TestWALKeepsOlderBuildsOut(t *testing.T) {
 	w, acked := newWorld(t), ledger{}
-	w.configure = func(m *machine, c *base.Config) {
+	w.configure = func(m *machine, c *env.Config) {
 		if m.id == 1 {
 			c.MaxFormat = cluster.FormatWAL - 1
 		}

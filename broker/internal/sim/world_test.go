@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -44,7 +44,7 @@ type world struct {
 	// A test may change these before it adds machines. heal returns to the first two.
 	link      Link
 	syncTime  time.Duration
-	configure func(*machine, *base.Config) // changes the settings of each start; may be nil
+	configure func(*machine, *env.Config) // changes the settings of each start; may be nil
 }
 
 // newWorld returns a world without machines.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -18,7 +18,7 @@ import (
 func TestAgeLimitsAfterWrongTime(t *testing.T) {
 	t.Parallel()
 	var clock WrongClock
-	n := StartNode(t, t.TempDir(), clock.Use, Tiers(t.TempDir()), func(c *base.Config) { c.ClockSettle = time.Millisecond })
+	n := StartNode(t, t.TempDir(), clock.Use, Tiers(t.TempDir()), func(c *env.Config) { c.ClockSettle = time.Millisecond })
 	short := wire.Retention{MaxAge: time.Second}
 	local := CreateOn(t, n, cluster.StreamSpec{Name: "local", Retention: short})
 	kept := CreateOn(t, n, cluster.StreamSpec{Name: "kept", Retention: wire.Retention{MaxAge: time.Hour}})

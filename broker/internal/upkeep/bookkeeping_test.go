@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -17,7 +17,7 @@ import (
 )
 
 // brisk gives a node small segments, and has it look often for something to delete.
-func brisk(c *base.Config) { c.SegmentBytes, c.KeepInterval = 64<<10, 20*time.Millisecond }
+func brisk(c *env.Config) { c.SegmentBytes, c.KeepInterval = 64<<10, 20*time.Millisecond }
 
 // A consumer group commits 1.2 MB while few records arrive, and one node is down. All records stay, and the logs shrink.
 func TestBookkeepingIsBoundedAndDeletesNoRecord(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -15,7 +15,7 @@ import (
 
 func TestKeepLatest(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.SegmentBytes = 64 << 10 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.SegmentBytes = 64 << 10 })
 	p := ConnectLatest(t, n)
 	st := p.Create(wire.CreateStream{Name: "users", KeepLatest: 2})
 	p.Put(st, 0, 2000, 7)
@@ -70,7 +70,7 @@ func TestKeepLatestRefuses(t *testing.T) {
 // The node that leads is stopped. Another one has the newest records of all keys.
 func TestKeepLatestInCluster(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes = 64 << 10 })
+	nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes = 64 << 10 })
 	p := ConnectLatest(t, nodes[0])
 	st := p.Create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})
 	at := func(n *node.Node) *replica.Partition {
@@ -141,7 +141,7 @@ func BenchmarkKeepLatestGet(b *testing.B) {
 
 // The newest records of all keys, in many small answers, while a key changes.
 func TestFetchNewest(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.SegmentBytes = 64 << 10 })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.SegmentBytes = 64 << 10 })
 	p := Dial(t, n)
 	h := Hello()
 	h.Features = wire.FeatureLatest | wire.FeatureNewest

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -27,7 +27,7 @@ func TestErasure(t *testing.T) {
 	t.Parallel()
 	for _, keep := range []uint32{0, 64} {
 		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
-			small := func(c *base.Config) { c.SegmentBytes = 64 << 10 }
+			small := func(c *env.Config) { c.SegmentBytes = 64 << 10 }
 			nodes := StartCluster(t, 3, small)
 			st := ConnectLatest(t, nodes[0]).Create(wire.CreateStream{Name: "users", Subjects: []string{"users.>"}, Replicas: 3, KeepLatest: keep})
 			leads := func(n *node.Node) bool {

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -63,11 +63,11 @@ func (kp *Keeper) RetainOnDisk(p *replica.Partition) {
 
 // SettleHere has package held store what it has dropped in a stream that this node leads.
 func (kp *Keeper) SettleHere(st *cluster.Stream) error {
-	if st == nil || !held.RulesOf(st).Stores() {
+	if st == nil || !streamrules.RulesOf(st).Stores() {
 		return nil
 	}
 	err := kp.Settle(st)
-	if _, full := errors.AsType[*quota.FullError](err); full { // no client can see what the stream holds
+	if _, full := errors.AsType[*memory.FullError](err); full { // no client can see what the stream holds
 		return nil
 	}
 	return err
@@ -76,10 +76,10 @@ func (kp *Keeper) SettleHere(st *cluster.Stream) error {
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
 func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
-	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && u.Notes[held.Note] == "" {
+	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && u.Notes[streamrules.Note] == "" {
 		return nil
 	}
-	rules := held.RulesOf(st)
+	rules := streamrules.RulesOf(st)
 	if rules.Consumed() && (u.Tiering.Moves() || u.Partitions != nil && *u.Partitions > 1) {
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have finished, so it can have neither tiering nor more partitions"}
 	}
@@ -89,7 +89,7 @@ func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *clust
 	if check || !rules.Stores() || kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return nil
 	}
-	if err := kp.replicas.AtLeader(ctx, st, 0, peer.AskSettle, st.ID, nil); err != nil && held.Raises(st, u) {
+	if err := kp.replicas.AtLeader(ctx, st, 0, peer.AskSettle, st.ID, nil); err != nil && streamrules.Raises(st, u) {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 			Message: "the stream was not changed, because its leader could not store what its rules have dropped: " + err.Error()}
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestShortKeepIntervalForcesNoCollection(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.KeepInterval = 10 * time.Millisecond })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.KeepInterval = 10 * time.Millisecond })
 	for range 20 {
 		last := n.Disk.Trusted.Load()
 		Eventually(t, "the keeper's next round", func() bool { return n.Disk.Trusted.Load() != last })

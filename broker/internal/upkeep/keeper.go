@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/sys"
@@ -19,20 +19,20 @@ import (
 
 // Keeper does the work in the background that deletes or moves records.
 type Keeper struct {
-	*base.Env
+	*env.Env
 	disk      *disk.Disk
 	peers     *peer.Peers
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
 
-	Settle func(*cluster.Stream) error // held.Stream.Settle, for a stream that this node leads
+	Settle func(*cluster.Stream) error // streamrules.Stream.Settle, for a stream that this node leads
 
 	Reconfigured chan struct{} // tells the keeper that its interval may have changed
 }
 
 // New returns the Keeper of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers) *Keeper {
-	kp := &Keeper{Env: env, disk: dk, peers: ps, replicas: rs, consumers: cs}
+func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers) *Keeper {
+	kp := &Keeper{Env: nodeEnv, disk: dk, peers: ps, replicas: rs, consumers: cs}
 	kp.Reconfigured = make(chan struct{}, 1)
 	peer.Handle(kp.peers, peer.AskErase, func(ctx context.Context, r eraseRequest) (eraseAnswer, error) {
 		a, err := kp.eraseHere(ctx, r)
@@ -151,7 +151,7 @@ func (kp *Keeper) purgeDeleted(over func(*cluster.Stream) bool) {
 		if st.Deleted == 0 || !over(st) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(kp.Ctx, base.RequestTimeout)
+		ctx, cancel := context.WithTimeout(kp.Ctx, env.RequestTimeout)
 		_, err := kp.Catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
 		cancel()
 		if err != nil && kp.Ctx.Err() == nil {

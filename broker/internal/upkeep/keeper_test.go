@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 )
@@ -18,7 +18,7 @@ func TestClusterAsksEveryClock(t *testing.T) {
 	var hangs atomic.Bool
 	wake := make(chan struct{})
 	nodes := []*node.Node{StartNode(t, t.TempDir(), InCluster(nil))}
-	nodes = append(nodes, StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) {
+	nodes = append(nodes, StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *env.Config) {
 		c.Clock = func() time.Time {
 			if hangs.Load() {
 				<-wake
@@ -26,7 +26,7 @@ func TestClusterAsksEveryClock(t *testing.T) {
 			return time.Now()
 		}
 	}))
-	StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) {
+	StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(48 * time.Hour) }
 	})
 	Eventually(t, "the first node knows the others", func() bool {

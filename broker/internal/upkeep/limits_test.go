@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -19,7 +19,7 @@ func TestLimitsKeepNewestValues(t *testing.T) {
 	for name, limit := range map[string]wire.Retention{"size": {MaxBytes: 100 << 10}, "number": {MaxRecords: 3}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := StartNode(t, t.TempDir(), func(c *base.Config) { c.SegmentBytes = 128 << 10 })
+			n := StartNode(t, t.TempDir(), func(c *env.Config) { c.SegmentBytes = 128 << 10 })
 			p := ConnectLatest(t, n)
 			st := p.Create(wire.CreateStream{Name: "users", KeepLatest: 1, Retention: limit})
 			Publish(t, n, n.Catalog.State().Streams[st.ID], Message{Subject: "users", Key: "quiet", Value: "keep me"})
@@ -50,7 +50,7 @@ type limited struct {
 
 func newLimited(t *testing.T, settings string) limited {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), ServeNATS, func(c *base.Config) { c.SegmentBytes = 16 << 10 })
+	n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) { c.SegmentBytes = 16 << 10 })
 	s := limited{ConnectNATS(t, n, "", nil), n}
 	s.Expect("PONG")
 	var info NatsInfo

@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -54,7 +54,7 @@ func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	if r == (wire.Retention{}) || st.Sealed {
 		return keep
 	}
-	rules := held.RulesOf(st)
+	rules := streamrules.RulesOf(st)
 	if !rules.KeepsWhenFull() && !rules.Tended() {
 		keep = sizeLimits(r)
 	}

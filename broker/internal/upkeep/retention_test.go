@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -15,7 +15,7 @@ import (
 // streams.
 func TestRetentionFollowsSegments(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.KeepInterval = time.Hour })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.KeepInterval = time.Hour })
 	p := Connect(t, n)
 	st := p.Create(wire.CreateStream{Name: "a", Retention: wire.Retention{MaxBytes: 1 << 20}})
 	corr, _ := p.Open(st, wire.Open{})
@@ -36,7 +36,7 @@ func TestRetentionFollowsSegments(t *testing.T) {
 func TestQuietStreamsExpire(t *testing.T) {
 	var now atomic.Int64
 	now.Store(time.Now().UnixMilli())
-	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.KeepInterval = 10 * time.Millisecond
 		c.ClockSettle = time.Millisecond
 		c.Clock = func() time.Time { return time.UnixMilli(now.Load()) }

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/raft"
@@ -110,7 +110,7 @@ func (kp *Keeper) endIn(p *replica.Partition) error {
 	if len(clean) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(kp.Ctx, base.RequestTimeout)
+	ctx, cancel := context.WithTimeout(kp.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := kp.Catalog.Confirm(ctx); err != nil { // an older catalog may lack a node with a copy
 		return err

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -59,7 +59,7 @@ func TestTieringStops(t *testing.T) {
 	t.Parallel()
 	store := filepath.Join(t.TempDir(), "store")
 	dir := t.TempDir()
-	still := func(c *base.Config) { c.KeepInterval = time.Hour }
+	still := func(c *env.Config) { c.KeepInterval = time.Hour }
 	n := StartNode(t, dir, Tiers(store), still)
 	st := TieredStream(t, n)
 	count := PublishMany(t, n, 0, 1500)
@@ -131,7 +131,7 @@ func TestTieringDamage(t *testing.T) {
 // Retention counts moved records, deletes the oldest first, and removes their objects. The purge of a stream removes all.
 func TestTieringRetention(t *testing.T) {
 	store := filepath.Join(t.TempDir(), "store")
-	n := StartNode(t, t.TempDir(), Tiers(store), func(c *base.Config) { c.DeleteGrace = time.Millisecond })
+	n := StartNode(t, t.TempDir(), Tiers(store), func(c *env.Config) { c.DeleteGrace = time.Millisecond })
 	st := TieredStream(t, n)
 	PublishMany(t, n, 0, 3000)
 	AwaitMoved(t, []*node.Node{n}, st)
@@ -281,7 +281,7 @@ func TestTieringReplicas(t *testing.T) {
 // Each node has a directory of its own, as when a shared file system is not mounted. No record leaves the disks.
 func TestTieringStoreNotShared(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, func(c *base.Config) { Tiers(filepath.Join(t.TempDir(), "store"))(c) })
+	nodes := StartCluster(t, 3, func(c *env.Config) { Tiers(filepath.Join(t.TempDir(), "store"))(c) })
 	st := TieredStream(t, nodes[0])
 	count := PublishMany(t, LeaderOf(t, nodes, st), 0, 1000)
 	Eventually(t, "the leader says what is wrong", func() bool {

@@ -153,7 +153,7 @@ func (b *balancing) UpdateClientConnState(s balancer.ClientConnState) error {
 	return b.Balancer.UpdateClientConnState(s)
 }
 
-// Build implements base.PickerBuilder.
+// Build implements env.PickerBuilder.
 func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 	if len(info.ReadySCs) == 0 {
 		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)

@@ -30,13 +30,14 @@ func findTests(packages, tests string) (jobs []job, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("RUN: %w", err)
 	}
-	files, _ := filepath.Glob(partsDir + "*/*_test.go") // the pattern is valid
-	for _, file := range files {
+	files, _ := filepath.Glob(partsDir + "*/*_test.go") // the patterns are valid
+	frontEnds, _ := filepath.Glob(partsDir + "frontend/*/*_test.go")
+	for _, file := range append(files, frontEnds...) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
 		}
-		pkg := filepath.Base(filepath.Dir(file))
+		pkg := strings.TrimPrefix("./"+filepath.Dir(file), partsDir)
 		if !bytes.HasPrefix(text, []byte("//go:build sim")) || !wantPackage.MatchString(pkg) {
 			continue
 		}

@@ -58,7 +58,7 @@ func (j job) run(ctx context.Context) (r result) {
 		return result{job: j, err: err}
 	}
 	defer os.RemoveAll(temp)
-	binary, err := filepath.Abs(filepath.Join(j.dir, j.pkg+".test"))
+	binary, err := filepath.Abs(filepath.Join(j.dir, filepath.Base(j.pkg)+".test"))
 	if err != nil {
 		return result{job: j, err: err}
 	}

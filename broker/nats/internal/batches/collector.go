@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
@@ -55,7 +55,7 @@ var (
 // Collector has the open batches of one connection. Its methods are safe for concurrent use.
 type Collector struct {
 	// Memory counts the messages.
-	Memory *quota.Account
+	Memory *memory.Account
 
 	mu   sync.Mutex
 	open map[key]*Batch
@@ -89,7 +89,7 @@ func Has(headers []client.Header) bool {
 // Add takes a message for a stream, and copies it. It returns the batch if the message commits it, and nil if more are to come. refusal says why
 // the stream would refuse the message by itself. Publishers seldom wait for an answer before the commit, so the commit gets that error.
 //
-// After an error, the batch is forgotten. Errors: *jsapi.Error; *quota.FullError; refusal.
+// After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
 func (c *Collector) Add(stream uint64, m client.Message, e jsapi.Expectations, refusal error, now time.Time) (*Batch, error) {
 	id, _ := protocol.HeaderOf(m.Headers, idHeader)
 	number, _ := protocol.HeaderOf(m.Headers, sequenceHeader)
@@ -144,7 +144,7 @@ func (c *Collector) Add(stream uint64, m client.Message, e jsapi.Expectations, r
 }
 
 // add appends a copy of a message. If the commit will fail, it only counts the message.
-func (b *Batch) add(memory *quota.Account, m client.Message, e jsapi.Expectations, refusal error) error {
+func (b *Batch) add(budgets *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
 	size := len(m.Subject) + len(m.Value)
 	for _, h := range m.Headers {
 		size += len(h.Name) + len(h.Value)
@@ -158,7 +158,7 @@ func (b *Batch) add(memory *quota.Account, m client.Message, e jsapi.Expectation
 		m, e, size = client.Message{}, jsapi.Expectations{}, 0
 	}
 	held := int64(messageBytes + 2*size + headerBytes*len(m.Headers)) // the native client makes another copy
-	if err := memory.Take(held); err != nil {
+	if err := budgets.Take(held); err != nil {
 		return err
 	}
 	b.Held += held
@@ -175,7 +175,7 @@ func (b *Batch) add(memory *quota.Account, m client.Message, e jsapi.Expectation
 
 // check returns an error if a message cannot follow those that the batch has. All expectations are about the stream before the batch.
 func (b *Batch) check(m *client.Message, e jsapi.Expectations) error {
-	rollup, _ := protocol.HeaderOf(m.Headers, held.RollupHeader)
+	rollup, _ := protocol.HeaderOf(m.Headers, streamrules.RollupHeader)
 	switch first := len(b.Messages) == 0; {
 	case b.bytes > wire.MaxBatch:
 		return ErrBytes

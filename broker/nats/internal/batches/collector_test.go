@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
 // Batches without a commit hold a bounded amount of memory, and only for a while.
 func TestAbandonedBatches(t *testing.T) {
-	c := Collector{Memory: quota.New(1 << 30).Transit.Open()}
+	c := Collector{Memory: memory.New(1 << 30).Transit.Open()}
 	began := time.Unix(1e9, 0)
 	add := func(id, sequence, size int, after time.Duration, more ...client.Header) (number int) {
 		t.Helper()

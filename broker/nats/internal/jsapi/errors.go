@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -92,7 +92,7 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 var ErrNoStream = Refuse(404, 10059, "stream not found")
 
 // AmongLost returns the error for a message that may be among lost ones; nil if none are lost.
-func AmongLost(lost index.Loss) error {
+func AmongLost(lost subjectindex.Loss) error {
 	if lost.Count == 0 {
 		return nil
 	}

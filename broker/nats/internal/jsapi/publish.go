@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 )
 
 // ReadMessage checks a message for the stream, and gives m its headers and its id. It returns what the publisher expects. mayRollUp decides about
@@ -22,7 +22,7 @@ func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, may
 	if len(o.Head) == 0 {
 		return Expectations{Subject: m.Subject}, nil
 	}
-	m.Headers = foreign.NATSHeaders(o.Head)
+	m.Headers = importnames.NATSHeaders(o.Head)
 	if err := c.CheckTTL(m.Headers); err != nil {
 		return e, err
 	}
@@ -37,7 +37,7 @@ func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, may
 			if string(h.Value) != c.Name {
 				return e, Refuse(400, 10060, "expected stream does not match")
 			}
-		case held.RollupHeader:
+		case streamrules.RollupHeader:
 			if err := mayRollUp(string(h.Value)); err != nil {
 				return e, err
 			}

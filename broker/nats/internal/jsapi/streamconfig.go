@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -200,7 +200,7 @@ func (c *StreamConfig) Complete() error {
 }
 
 // ConfigNote is the name of the note with the settings that only NATS clients need.
-const ConfigNote = held.Note
+const ConfigNote = streamrules.Note
 
 func Positive(n int64) uint64 { return uint64(max(n, 0)) }
 

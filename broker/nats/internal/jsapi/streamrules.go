@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -42,7 +42,7 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 	const update = "stream configuration update can not "
 	return firstBroken(
 		rule{c.Storage != next.Storage && !c.anyStorage, update + "change storage type"},
-		rule{(c.Retention == held.WorkQueue) != (next.Retention == held.WorkQueue), update + "change retention policy to/from workqueue"},
+		rule{(c.Retention == streamrules.WorkQueue) != (next.Retention == streamrules.WorkQueue), update + "change retention policy to/from workqueue"},
 		rule{c.Sealed && !next.Sealed, update + "unseal a sealed stream"},
 		rule{c.DenyDelete && !next.DenyDelete, update + "cancel deny message deletes"},
 		rule{c.DenyPurge && !next.DenyPurge, update + "cancel deny purge"},
@@ -59,7 +59,7 @@ func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) erro
 	case !removes && !c.NoAck && c.Duplicates <= LongestWindow:
 		return nil
 	case removes && st != nil && st.Tiering != nil:
-		return Refuse(400, 10052, "a stream with tiering removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", held.WorkQueue, held.Interest)
+		return Refuse(400, 10052, "a stream with tiering removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", streamrules.WorkQueue, streamrules.Interest)
 	}
 	return catalog.AllRead(cluster.FormatRemovals)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/ledger"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -39,7 +39,9 @@ type Consumers struct {
 }
 
 // Name returns the name of a consumer in the partition.
-func (cs Consumers) Name(name string) string { return foreign.ConsumerName(cs.Log.Stream().Name, name) }
+func (cs Consumers) Name(name string) string {
+	return importnames.ConsumerName(cs.Log.Stream().Name, name)
+}
 
 var errNoEngine = errors.New("this node cannot store that with a consumer")
 

@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/saved"
 )
 
@@ -27,6 +27,6 @@ func Adopt(st *cluster.Stream, c *saved.Consumer, by *auth.Identity) (*auth.Iden
 		k = jsapi.Kept{Created: k.Created}.MadeBy(*by, k.Config)
 	}
 	b, err := json.Marshal(k)
-	c.Name, c.Config, c.Note = foreign.ConsumerName(st.Name, name), k.Config.Native(), name+" "+string(b)
+	c.Name, c.Config, c.Note = importnames.ConsumerName(st.Name, name), k.Config.Native(), name+" "+string(b)
 	return k.Maker, err
 }

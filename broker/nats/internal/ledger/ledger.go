@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -23,18 +23,18 @@ type Ledger struct {
 	floor     jsapi.Place // moves as that of nats-server does, so it can be lower than it has to be
 
 	mu     sync.Locker // guards index and cursor
-	index  *index.Index
-	cursor index.Cursor
+	index  *subjectindex.Index
+	cursor subjectindex.Cursor
 	hidden uint64 // how many offsets of the index had no record at the last sweep
 	config *jsapi.ConsumerConfig
 
-	pending []*delivery   // ascending
-	again   []*delivery   // those to be delivered again, in order
-	due     time.Time     // no pending record is due before
-	spent   []uint64      // the newest records that have used up max_deliver, and that the stream still has; ascending
-	older   offsets.Range // has those that spent has no room for
-	resumed uint64        // an earlier leader may have delivered the records below this offset
-	untold  index.Loss    // no client knows of it yet
+	pending []*delivery       // ascending
+	again   []*delivery       // those to be delivered again, in order
+	due     time.Time         // no pending record is due before
+	spent   []uint64          // the newest records that have used up max_deliver, and that the stream still has; ascending
+	older   offsets.Range     // has those that spent has no room for
+	resumed uint64            // an earlier leader may have delivered the records below this offset
+	untold  subjectindex.Loss // no client knows of it yet
 
 	unsaved
 }
@@ -60,12 +60,12 @@ const mostSpent = 1000
 
 // New returns the ledger of a consumer. mu guards the index. The caller goes on with BeginLocked or RestoreLocked, and ends with Close.
 func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
-	return &Ledger{mu: mu, config: c, cursor: index.Cursor{Want: index.NewSelection(c.AllFilters()...)}}
+	return &Ledger{mu: mu, config: c, cursor: subjectindex.Cursor{Want: subjectindex.NewSelection(c.AllFilters()...)}}
 }
 
 // BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many records of each subject the
 // stream keeps.
-func (l *Ledger) BeginLocked(x *index.Index, timed uint64, latest int) {
+func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	c, oldest := &l.cursor, x.Oldest()
 	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
 		oldest = lost.Start
@@ -84,7 +84,7 @@ func (l *Ledger) BeginLocked(x *index.Index, timed uint64, latest int) {
 		c.Next = timed
 	case "last_per_subject":
 		if latest != 1 {
-			x.Each(c.Want, func(s *index.Subject) { c.Only = append(c.Only, s.Last) })
+			x.Each(c.Want, func(s *subjectindex.Subject) { c.Only = append(c.Only, s.Last) })
 			slices.Sort(c.Only)
 			if c.Next = lastOfAll; len(c.Only) > 0 {
 				c.Next = x.Next
@@ -121,7 +121,7 @@ func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
-	c.Want = index.NewSelection(next.AllFilters()...)
+	c.Want = subjectindex.NewSelection(next.AllFilters()...)
 	c.Only = slices.DeleteFunc(c.Only, func(offset uint64) bool { return !l.wantsLocked(offset) })
 	l.index.Open(c)
 }
@@ -130,10 +130,10 @@ func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
 func (l *Ledger) Reset(offset uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.cursor = index.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
+	l.cursor = subjectindex.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
 	l.index.Open(&l.cursor)
 	l.Delivered, l.floor = jsapi.Place{Stream: offset}, jsapi.Place{Stream: offset}
-	l.pending, l.again, l.spent, l.due, l.resumed, l.untold = nil, nil, nil, time.Time{}, 0, index.Loss{}
+	l.pending, l.again, l.spent, l.due, l.resumed, l.untold = nil, nil, nil, time.Time{}, 0, subjectindex.Loss{}
 	l.older = offsets.Range{}
 	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
 }
@@ -215,7 +215,7 @@ func (l *Ledger) GiveBack(offset uint64) bool {
 // Pass finishes the record of Next, which cannot be read. If it is lost on all replicas, the next message tells the client.
 func (l *Ledger) Pass(offset uint64, lost bool) {
 	if lost {
-		l.untold.Add(index.Loss{Start: offset, End: offset + 1, Count: 1})
+		l.untold.Add(subjectindex.Loss{Start: offset, End: offset + 1, Count: 1})
 	}
 	if d := l.find(offset); d != nil {
 		l.finish(d)
@@ -228,7 +228,7 @@ func (l *Ledger) Pass(offset uint64, lost bool) {
 func (l *Ledger) Hand(offset uint64, now time.Time) {
 	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}
 	if l.untold.Start < l.untold.End {
-		l.update.Told, l.untold = l.untold.End, index.Loss{}
+		l.update.Told, l.untold = l.untold.End, subjectindex.Loss{}
 	}
 	if l.config.Ack == "none" {
 		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
@@ -419,7 +419,7 @@ func (l *Ledger) Purged(filter string) {
 			return
 		}
 		if !slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) }) {
-			to, _ = x.Find(to, index.NewSelection(filter))
+			to, _ = x.Find(to, subjectindex.NewSelection(filter))
 		}
 	}
 	l.sweepLocked()
@@ -434,7 +434,7 @@ func (l *Ledger) Purged(filter string) {
 }
 
 // Missed returns the lost records of which no client knows.
-func (l *Ledger) Missed() (lost index.Loss, some bool) {
+func (l *Ledger) Missed() (lost subjectindex.Loss, some bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.takeMissedLocked()

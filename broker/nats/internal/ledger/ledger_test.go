@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/consumers"
@@ -20,14 +20,14 @@ import (
 type world struct {
 	*Ledger
 	t      *testing.T
-	x      *index.Index
+	x      *subjectindex.Index
 	config *jsapi.ConsumerConfig
 	state  consumers.State
 	now    time.Time
 }
 
 func newWorld(t *testing.T, c jsapi.ConsumerConfig, subjects ...string) *world {
-	w := &world{t: t, x: index.New(0, 0), config: &c, now: time.UnixMilli(1e12)}
+	w := &world{t: t, x: subjectindex.New(0, 0), config: &c, now: time.UnixMilli(1e12)}
 	w.publish(subjects...)
 	w.open().BeginLocked(w.x, 0, 0)
 	w.apply(func(out *consumers.Commands) { out.ConfigureNoted("c", w.From(), new(c.Native()), "note") })

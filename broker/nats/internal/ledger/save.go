@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/consumers"
 )
@@ -60,7 +60,7 @@ func (l *Ledger) From() uint64 { return l.from }
 
 func (l *Ledger) takeMissedLocked() {
 	if missed := l.cursor.Missed; missed.Count > 0 {
-		l.cursor.Missed, l.changed = index.Loss{}, true
+		l.cursor.Missed, l.changed = subjectindex.Loss{}, true
 		l.untold.Add(missed)
 		l.update.Lost.Add(missed)
 	}
@@ -149,7 +149,7 @@ func (l *Ledger) Return(u *Update) {
 }
 
 // RestoreLocked has the consumer go on where the cluster says.
-func (l *Ledger) RestoreLocked(x *index.Index, k *external.Kept) {
+func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	c := &l.cursor
 	l.index, l.resumed, l.from, l.through = x, x.Next, k.From, k.To
 	l.saves = true
@@ -169,7 +169,7 @@ func (l *Ledger) RestoreLocked(x *index.Index, k *external.Kept) {
 		d.saved, l.changed = true, false
 	}
 	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
-	l.untold = index.Loss{Start: k.Untold.Start, End: k.Untold.End}
+	l.untold = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
 	c.Next, c.Missed = max(to, x.First), x.MissedSince(open, to)
 	for _, offset := range open {
 		if l.untold.Add(x.LostIn(offset, offset+1)); l.wantsLocked(offset) {

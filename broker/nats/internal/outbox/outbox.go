@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -99,7 +99,7 @@ func (b *Box) AwaitRoom() {
 type Pace func(most, all int, waiting func()) int
 
 // Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
-func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
+func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 	defer b.finish()
 	waiting := func() {
 		b.mu.Lock()

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // While the node holds bytes back for a quota, the client is not stuck, and no sender pauses for it.
@@ -27,5 +27,5 @@ func TestPaceIsNoSlowClient(t *testing.T) {
 		}
 		b.Stop()
 		return 1
-	}, new(quota.Account))
+	}, new(memory.Account))
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/foreign"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,10 +23,10 @@ func HeaderOf(all []client.Header, name string) (value string, ok bool) {
 	return "", false
 }
 
-// Passed reports whether a record has foreign.PassedHeader.
+// Passed reports whether a record has importnames.PassedHeader.
 func Passed(r *wire.Record) bool {
 	for h := range r.Headers {
-		if string(h.Name) == foreign.PassedHeader {
+		if string(h.Name) == importnames.PassedHeader {
 			return true
 		}
 	}
@@ -40,7 +40,7 @@ const keyHeader = "Tidewire-Key"
 // like other headers.
 func RecordHead(r *wire.Record) (head []byte) {
 	add := func(name, value []byte) {
-		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == foreign.PassedHeader {
+		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == importnames.PassedHeader {
 			return
 		}
 		if head == nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -19,7 +19,7 @@ type Pool struct {
 	// Connect returns a client of the cluster with this identity. Its Close need not wait for answers: the pool does that.
 	Connect func(context.Context, auth.Identity) (*client.Client, error)
 	// Memory counts the clients.
-	Memory *quota.Memory
+	Memory *memory.Memory
 	// Alive ends when nobody waits for the answers to the last messages.
 	Alive context.Context
 
@@ -73,7 +73,7 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity) (_ *client.Client,
 			_ = shared.client.Flush(waiting) // the callbacks get the errors
 			cancel()
 			_ = shared.client.Close()
-			p.Memory.State.Add(-quota.ClientBytes)
+			p.Memory.State.Add(-memory.ClientBytes)
 		}
 	}
 	if first {
@@ -102,12 +102,12 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity) (_ *client.Client,
 
 // connect makes a native client if there is room for it.
 func (p *Pool) connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	if err := p.Memory.State.Take(quota.ClientBytes); err != nil {
+	if err := p.Memory.State.Take(memory.ClientBytes); err != nil {
 		return nil, err
 	}
 	c, err := p.Connect(ctx, id)
 	if err != nil {
-		p.Memory.State.Add(-quota.ClientBytes)
+		p.Memory.State.Add(-memory.ClientBytes)
 	}
 	return c, err
 }

@@ -1,3 +1,0 @@
-// Package base has what every part of a node needs: Env with the settings, the identity, the log and the catalog, and the one place where
-// errors get their codes (errors.go).
-package base

@@ -1,7 +1,0 @@
-package base
-
-import (
-	"sync"
-)
-
-func (t *Tasks) Mu() *sync.Mutex { return &t.mu }

@@ -1,0 +1,7 @@
+package env
+
+import (
+	"sync"
+)
+
+func (t *Tasks) Mu() *sync.Mutex { return &t.mu }

@@ -1,0 +1,131 @@
+package httpapi_test
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// The client takes one event from a connection, and goes to the next node. At last, its node stops.
+func TestResumeAtAnyNode(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	users := []*user{visit(t, nodes[0]), visit(t, nodes[1]), visit(t, nodes[2])}
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "shop.a", Partitions: 3})
+	u := users[0]
+	u.publish("shop.a", "before 1", "before 2", "before 3", "before 4")
+	s := u.follow("shop.>")
+	_ = s.body.Close()
+
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "shop.b", Partitions: 2})
+	want := []string{"1", "2", "3", "4", "5", "6", "7", "a\r\n\r\ndata: b\rid: c\n"}
+	u.publish("shop.a", want[:4]...)
+	u.publish("shop.b", want[4:]...)
+	var got []string
+	for i := range want {
+		s = users[i%3].follow("shop.>?from=next", "Last-Event-ID", s.id)
+		got = append(got, valueOf(t, s.expect("")))
+		_ = s.body.Close()
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+
+	s = users[2].follow("shop.>?last_event_id=" + s.id)
+	u.publish("shop.a", "8")
+	s.values("8")
+	StopNode(t, nodes[2])
+	s.expect("failure", "SHUTDOWN")
+	u.publish("shop.b", "9")
+	users[1].follow("shop.>?last_event_id=1", "Last-Event-ID", s.id).values("9")
+
+	// A node without a majority tells an EventSource to come again, and others its status.
+	StopNode(t, nodes[1])
+	Eventually(t, "the node is cut off", nodes[0].CutOff)
+	u.open("shop.>").expect("failure", "NOT_LEADER")
+	u.do(503, "POST /v1/publish?subject=shop.a", `{"value":"v"}`).has(`"stored":[],"unknown":[[1,1]]`)
+}
+
+// If a partition cannot say where it ends, the node does not keep the client waiting in silence.
+func TestEventsWithoutLeader(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "alone", Replicas: 1})
+	at := slices.Index(nodes, LeaderOf(t, nodes, st))
+	StopNode(t, nodes[at])
+	visit(t, nodes[(at+1)%3]).open("alone?keepalive=1s").expect("failure", "does not say where reading begins")
+}
+
+func testGaps(t *testing.T, n *node.Node, u *user) {
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "gaps"})
+	s := u.follow("gaps.mine?keepalive=100ms")
+	old := s.id
+	if event, data := s.block(); event != "" || data != "" || s.id != old {
+		t.Errorf("the keep-alive is %q with %q and the id %s", event, data, s.id)
+	}
+	u.publish("gaps.other", "0", "1")
+	u.publish("gaps.mine", "2", "3")
+	s.values("2", "3")
+
+	u.expire(n, st, 3)
+	s = u.follow("gaps.mine", "Last-Event-ID", old)
+	s.expect("gap", "OFFSET_RANGE", `"next_offset":3`)
+	s.values("3")
+}
+
+func testMadeAnew(t *testing.T, n *node.Node, u *user) {
+	none := u.follow("anew").id // no stream matches yet
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "anew"})
+	u.publish("anew", "old 0", "old 1")
+	s := u.follow("anew", "Last-Event-ID", none)
+	s.values("old 0", "old 1")
+	old := s.id
+	Administer(t, n).Delete("anew")
+	s.expect("gap", "UNKNOWN_STREAM")
+	CreateOn(t, n, cluster.StreamSpec{Name: "anew"})
+	u.publish("anew", "new 0")
+	s.values("new 0")
+
+	away := u.open("anew", "Last-Event-ID", old) // was not connected meanwhile
+	away.expect("gap", "UNKNOWN_STREAM")
+	away.expect("ready")
+	away.values("new 0")
+
+	// The id forgets a stream that cannot come back.
+	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID); err != nil {
+		t.Fatal(err)
+	}
+	away = u.open("anew", "Last-Event-ID", away.id)
+	away.expect("gap", "UNKNOWN_STREAM")
+	away.expect("ready")
+	u.publish("anew", "new 1")
+	u.follow("anew?last_event_id=" + url.QueryEscape(away.id)).values("new 1")
+}
+
+func httpClients(n *node.Node) int {
+	return len(n.Clients.Answer(n.Identity.Node, &roster.Query{Door: roster.HTTP, Limit: 100}, time.Now()).Clients)
+}
+
+func testSlowReader(t *testing.T, n *node.Node, u *user) {
+	CreateOn(t, n, cluster.StreamSpec{Name: "slow"})
+	for range 3 {
+		u.do(200, "POST /v1/publish/slow", strings.Repeat("\x00", 900<<10)) // six times as long in JSON
+	}
+	u.transport.CloseIdleConnections()
+	Eventually(t, "no client is connected", func() bool { return httpClients(n) == 0 })
+	usual := n.Config().SlowConsumerTimeout
+	reconfigure(t, n, func(c *env.Config) { c.SlowConsumerTimeout = 300 * time.Millisecond })
+	defer reconfigure(t, n, func(c *env.Config) { c.SlowConsumerTimeout = usual })
+	if got := u.send("GET /v1/events/slow?from=first", nil); got.StatusCode != 200 {
+		t.Fatal(got.Status)
+	}
+	Eventually(t, "the node has closed the connection", func() bool { return httpClients(n) == 0 })
+}

@@ -1,0 +1,164 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// bodyTime is how long each link.Piece of a request body may take to arrive.
+const bodyTime = time.Minute
+
+// writePiece is how many bytes of an answer one write has, at most. The kernel buffers about as many.
+const writePiece = 256 << 10
+
+// exchange is one request with its answer.
+type exchange struct {
+	env  *env.Env
+	api  *admin.Server
+	conn net.Conn
+	log  service
+	w    http.ResponseWriter
+	r    *http.Request
+	held *memory.Account // the body and the answer
+	sent int             // bytes of the answer
+
+	ctx   context.Context // for calls; has the client's token
+	path  []string        // the values of the names in the route's path
+	query query
+}
+
+// call calls a method of LogService that has no streams.
+func call[Answer proto.Message](x *exchange, method string, request proto.Message) (answer Answer, err error) {
+	got, err := x.log.Call(x.ctx, method, request)
+	if err != nil {
+		return answer, err
+	}
+	answer = got.(Answer)
+	x.held.Set(max(x.held.Held(), int64(proto.Size(answer)))) // the call has found room for it
+	return answer, nil
+}
+
+// body returns the body of the request, which may have so many bytes. What it reads counts as memory until the request ends.
+func (x *exchange) body(limit int64, todo string) (io.Reader, error) {
+	b := &body{x: x, from: http.MaxBytesReader(x.w, x.r.Body, limit),
+		tooLarge: &wire.Error{Code: wire.CodeTooLarge, Message: fmt.Sprintf("the body has more than %s bytes: %s", prose.Count(limit), todo)}}
+	if coding := x.r.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
+		return nil, refusal(http.StatusUnsupportedMediaType, wire.CodeUnsupported, "the node decodes no Content-Encoding: send the body without it")
+	}
+	if x.r.ContentLength > limit {
+		return nil, b.tooLarge
+	}
+	if x.r.ContentLength != 0 { // net/http removes the deadline at the end of a body; without a body, it would end the request
+		_ = x.conn.SetReadDeadline(time.Now().Add(bodyTime))
+	}
+	return b, nil
+}
+
+type body struct {
+	x        *exchange
+	from     io.Reader
+	tooLarge error
+	arrived  int // bytes since the deadline was set
+}
+
+func (b *body) Read(p []byte) (int, error) {
+	n, err := b.from.Read(p)
+	if full := b.x.held.Take(2 * int64(n)); full != nil { // the bytes, and the records that are made of them
+		return 0, full
+	}
+	if b.arrived += n; b.arrived >= link.Piece && err == nil {
+		b.arrived = 0
+		_ = b.x.conn.SetReadDeadline(time.Now().Add(bodyTime))
+	}
+	_, large := errors.AsType[*http.MaxBytesError](err)
+	switch {
+	case err == nil, err == io.EOF:
+		return n, err
+	case large:
+		return 0, b.tooLarge
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("neither the rest of the body nor 64 KiB of it have arrived within %s", prose.Duration(bodyTime)))
+	}
+	return 0, malformed("the body has not arrived whole: %v", err)
+}
+
+// value returns the body as the value of one record, for a call of method. It reads nothing from an unknown sender.
+func (x *exchange) value(method string) ([]byte, error) {
+	if err := x.api.Authenticate(x.ctx, x.conn, x.r.Header.Values("Authorization"), method); err != nil {
+		return nil, err
+	}
+	from, err := x.body(wire.MaxBatch, "a record has room in 1 MiB, with its subject, key and headers")
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(from)
+}
+
+// allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
+func (x *exchange) allowTime(bytes int) {
+	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, x.env.Config().SlowConsumerTimeout)))
+}
+
+// begin sends the header of the answer.
+func (x *exchange) begin(status int, contentType string) {
+	x.allowTime(0)
+	if contentType != "" {
+		x.w.Header().Set("Content-Type", contentType)
+	}
+	x.w.WriteHeader(status)
+}
+
+// answer sends an object as one line of JSON.
+func (x *exchange) answer(status int, object any) {
+	x.begin(status, "application/json")
+	_ = x.send(jsonLine(object)) // the client may have gone
+}
+
+// jsonLine encodes an object, with a newline after it.
+func jsonLine(object any) []byte {
+	var line bytes.Buffer
+	enc := json.NewEncoder(&line)
+	enc.SetEscapeHTML(false) // filters have >
+	_ = enc.Encode(object)   // all objects of this package encode
+	return line.Bytes()
+}
+
+// send writes a part of the answer. Its deadline includes the time for the bytes before it that the kernel may still hold.
+func (x *exchange) send(b []byte) error {
+	for piece := range slices.Chunk(b, writePiece) {
+		before := x.sent
+		if x.sent += len(piece); x.sent/link.Piece > before/link.Piece {
+			x.allowTime(min(x.sent, writePiece))
+		}
+		if err := x.write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write sends a part of the answer, and counts it as memory until the client has taken it.
+func (x *exchange) write(b []byte) error {
+	x.held.Add(int64(len(b)))
+	defer x.held.Add(-int64(len(b)))
+	_, err := x.w.Write(b)
+	return err
+}

@@ -1,0 +1,222 @@
+package kafka
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+const (
+	// readAhead is how many Produce requests may wait for their answers. Idempotent producers send as many.
+	readAhead = 5
+	// idleTime is the least time for which a known client may send nothing. Kafka's clients have no ping, and expect this time.
+	idleTime = 10 * time.Minute
+	// writePiece is how many bytes one write has, at most.
+	writePiece = 256 << 10
+)
+
+// conn is one connection. Its reader waits while its writer serves a request, so only one of them at a time uses caller and the fields after it.
+type conn struct {
+	door    *Door
+	socket  net.Conn
+	in      *bufio.Reader
+	ctx     context.Context // ends when the client has gone, or the door takes no more requests
+	account *memory.Account
+	answers chan answer
+	waiting atomic.Int32 // answers that are not written yet
+	known   atomic.Bool  // the node knows who the client is
+	hangUp  func()
+
+	caller   *engine.Caller
+	id       auth.Identity
+	clientID string         // from the first request; it is the client's own text
+	client   *roster.Client // nil until the node knows who the client is
+	meter    *quota.Meter
+	leave    func()          // takes the client off the roster and its quotas
+	held     *memory.Account // the memory of the present request
+	sasl     saslStep
+	turn     int  // of the partition with which the next Fetch begins
+	last     bool // the connection ends after the present answer
+}
+
+// answer is a request that waits for its turn at the writer.
+type answer struct {
+	// finish serves the request, or waits for its outcome. It returns the frame of the response, if there is one, in a buffer of the pool. If it
+	// returns false, the connection ends after that frame.
+	finish func() (frame []byte, goOn bool)
+	held   *memory.Account
+	done   chan struct{} // if not nil, it is closed after the answer
+}
+
+func (d *Door) serve(socket *port.Detached) {
+	ctx, cancel := context.WithCancel(d.reading)
+	c := &conn{door: d, socket: socket, in: bufio.NewReaderSize(socket, 4<<10), ctx: ctx, account: d.Memory.Transit.Open(),
+		answers: make(chan answer, readAhead-1), id: socket.Identity(), leave: func() {}}
+	c.caller = d.engine.As(c.id)
+	c.hangUp = func() {
+		cancel()
+		_ = socket.Close()
+	}
+	d.connected.Store(c, nil)
+	defer d.connected.Delete(c)
+	d.port.Counts().Kafka.Add(1)
+	defer d.port.Counts().Kafka.Add(-1)
+	defer c.account.Close()
+	defer func() { c.leave() }()
+	defer c.hangUp()
+	defer context.AfterFunc(d.open, c.hangUp)()
+	defer context.AfterFunc(d.reading, func() { _ = socket.SetReadDeadline(time.Now()) })()
+
+	var writer sync.WaitGroup
+	writer.Go(c.write)
+	err := d.Guarded(c.read)
+	cancel()
+	close(c.answers)
+	writer.Wait()
+	if r, refused := errors.AsType[*refusal](err); refused {
+		c.refuse(r.code, r.words)
+	}
+}
+
+// read takes requests until the client goes, or one cannot be answered.
+func (c *conn) read() error {
+	var served chan struct{}
+	for {
+		if err := c.awaitRequest(); err != nil {
+			return err
+		}
+		if served != nil {
+			<-served
+		}
+		if c.last {
+			return nil
+		}
+		c.held = c.account.Part()
+		a, err := c.next()
+		if err != nil {
+			return err
+		}
+		a.held, served = c.held, a.done
+		c.waiting.Add(1)
+		c.answers <- a
+	}
+}
+
+// awaitRequest returns when a request begins to arrive.
+func (c *conn) awaitRequest() error {
+	for {
+		known, wait, why := c.known.Load(), c.door.Config().HandshakeTimeout, env.ClosedHandshake
+		if known {
+			wait, why = max(c.door.Config().IdleTimeout, idleTime), env.ClosedIdle
+		}
+		if err := c.readWithin(wait); err != nil {
+			return err
+		}
+		_, err := c.in.Peek(1)
+		if !errors.Is(err, os.ErrDeadlineExceeded) || c.ctx.Err() != nil {
+			return err
+		}
+		if c.waiting.Load() == 0 && known == c.known.Load() {
+			c.door.Closures[why].Add(1)
+			return io.EOF
+		}
+	}
+}
+
+// readWithin sets the deadline of reads. It returns an error if the connection takes no more requests.
+func (c *conn) readWithin(wait time.Duration) error {
+	_ = c.socket.SetReadDeadline(time.Now().Add(wait))
+	return c.ctx.Err() // after the deadline, which may have replaced the one of Drain
+}
+
+// take counts bytes for the present request. While the node has no room for them, it waits, and reads nothing.
+func (c *conn) take(bytes int) error {
+	const pause = 10 * time.Millisecond
+	for waited := time.Duration(0); ; waited += pause {
+		err := c.held.Take(int64(bytes))
+		if err == nil {
+			return nil
+		}
+		if waited > c.door.Config().FrameTimeout || !c.door.Pause(pause) || c.door.reading.Err() != nil {
+			return refused(kerr.RequestTimedOut, "%v", err)
+		}
+	}
+}
+
+// write sends the answers. It finishes them also if the client has gone, because they count what they have stored.
+func (c *conn) write() {
+	for a := range c.answers {
+		var frame []byte
+		goOn := false
+		err := c.door.Guarded(func() error {
+			frame, goOn = a.finish()
+			a.held.Set(int64(len(frame)))
+			return c.send(frame)
+		})
+		if err != nil || !goOn {
+			c.hangUp()
+		}
+		byteslice.Put(frame)
+		a.held.Close()
+		c.waiting.Add(-1)
+		if a.done != nil {
+			close(a.done)
+		}
+	}
+}
+
+func (c *conn) send(frame []byte) error {
+	allowed := link.Allow(min(len(frame), writePiece), c.door.Config().SlowConsumerTimeout)
+	for len(frame) > 0 {
+		_ = c.socket.SetWriteDeadline(time.Now().Add(allowed))
+		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			c.door.Closures[env.ClosedConsumer].Add(1)
+		}
+		if err != nil {
+			return err
+		}
+		frame = frame[n:]
+	}
+	return nil
+}
+
+// encode returns the frame of a response. It gives the batches of a Fetch back to the pool.
+func encode(correlation int32, resp kmsg.Response) []byte {
+	size := 512
+	if fetch, is := resp.(*kmsg.FetchResponse); is {
+		for _, t := range fetch.Topics {
+			for _, p := range t.Partitions {
+				size += len(t.Topic) + len(p.RecordBatches) + 64
+				defer byteslice.Put(p.RecordBatches)
+			}
+		}
+	}
+	frame := binary.BigEndian.AppendUint32(byteslice.Get(size)[:4], uint32(correlation))
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
+		frame = append(frame, 0) // no tags
+	}
+	frame = resp.AppendTo(frame)
+	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
+	return frame
+}

@@ -1,0 +1,64 @@
+package coordinator
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// SyncRequest is a member that asks for its assignment.
+type SyncRequest struct {
+	Ref
+	ProtocolType, Protocol *string           // nil: the client does not say them
+	Assignments            map[string][]byte // by the id of the member; only the leader has them
+}
+
+// Synced answers a SyncRequest.
+type Synced struct {
+	ProtocolType, Protocol string
+	Assignment             []byte
+}
+
+// Sync answers when the leader of the generation has sent the assignments.
+func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, error)) {
+	g, m, err := c.current(r.Ref)
+	switch {
+	case err != nil:
+	case r.ProtocolType != nil && *r.ProtocolType != g.protocolType, r.Protocol != nil && *r.Protocol != g.protocol:
+		err = kerr.InconsistentGroupProtocol
+	case g.state == PreparingRebalance:
+		err = kerr.RebalanceInProgress
+	case g.state == CompletingRebalance && m == g.leader:
+		err = g.assign(&c.memory, r.Assignments)
+	}
+	if err != nil {
+		answer(Synced{}, err)
+		return
+	}
+	m.interrupt(kerr.RebalanceInProgress) // the client has given up an earlier call
+	if m.syncing, m.synced = answer, true; g.state != Stable {
+		return
+	}
+	for _, m := range g.members {
+		if m.syncing != nil {
+			m.syncing(Synced{g.protocolType, g.protocol, m.assignment}, nil)
+			m.syncing, m.heard = nil, now
+		}
+	}
+}
+
+// assign takes the assignments of the leader.
+func (g *group) assign(from *ledger, assignments map[string][]byte) error {
+	var size int64
+	for _, m := range g.members {
+		size += int64(len(assignments[m.id]))
+	}
+	if err := g.assigned.set(from, g.leader.request.Owner, size); err != nil {
+		return err
+	}
+	for _, m := range g.members {
+		m.assignment = assignments[m.id]
+	}
+	g.state = Stable
+	return nil
+}

@@ -1,0 +1,90 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// byDefault is the number of partitions or replicas with which a client leaves the choice to the cluster.
+const byDefault = -1
+
+var errAssignment = refused(kerr.InvalidReplicaAssignment, "Tidewire places replicas by itself. Leave out the assignment; tidewire cluster moves them.")
+
+func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+	for i := range req.Topics {
+		told := kmsg.NewCreateTopicsResponseTopic()
+		told.Topic = req.Topics[i].Topic
+		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
+		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, err); err == nil {
+			told.NumPartitions, told.ReplicationFactor = int32(len(st.Partitions)), int16(st.Replicas)
+			for _, s := range settingsOf(st) {
+				told.Configs = append(told.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, ReadOnly: s.ReadOnly, Source: int8(s.Source)})
+			}
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+}
+
+func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*cluster.Stream, error) {
+	nodes := max(len(c.door.Catalog.State().Nodes), 1)
+	switch {
+	case wire.ValidStreamName(t.Topic) != nil:
+		return nil, errTopicName
+	case len(t.ReplicaAssignment) > 0:
+		return nil, errAssignment
+	case t.NumPartitions != byDefault && (t.NumPartitions < 1 || t.NumPartitions > cluster.MaxPartitions):
+		return nil, refused(kerr.InvalidPartitions, "A topic has 1 to %d partitions, not %d.", cluster.MaxPartitions, t.NumPartitions)
+	case t.ReplicationFactor != byDefault && (t.ReplicationFactor < 1 || int(t.ReplicationFactor) > min(nodes, math.MaxUint8)):
+		return nil, refused(kerr.InvalidReplicationFactor, "The replication factor is %d. Use 1 to the number of nodes, which is %d, or -1 for the default.", t.ReplicationFactor, nodes)
+	}
+	var s settings
+	for _, given := range t.Configs {
+		if err := s.set(given.Name, given.Value); err != nil {
+			return nil, err
+		}
+	}
+	spec := specOf(t.Topic)
+	spec.Partitions, spec.Replicas, spec.Retention = uint32(max(t.NumPartitions, 0)), uint8(max(t.ReplicationFactor, 0)), s.retention()
+	if s.compacts {
+		spec.KeepLatest, spec.Notes = 1, s.notes(nil)
+	}
+	return c.create(spec, check)
+}
+
+// specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would overlap.
+func specOf(topic string) cluster.StreamSpec {
+	return cluster.StreamSpec{Name: topic, Subjects: []string{topic}}
+}
+
+// create creates a stream, and returns when all nodes know it: some clients fail if their next Metadata lacks it.
+func (c *conn) create(spec cluster.StreamSpec, check bool) (*cluster.Stream, error) {
+	ctx, cancel := c.changing()
+	defer cancel()
+	st, err := c.caller.CreateStream(ctx, spec, check)
+	if err == nil && !check || errors.Is(err, cluster.ErrStreamExists) {
+		c.door.engine.Spread(ctx)
+	}
+	return st, err
+}
+
+// changing returns the context for a change of a stream.
+func (c *conn) changing() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.door.open, env.RequestTimeout)
+}
+
+// changeFailure is failure for a change of a stream. partly says that a part of the change was made.
+func (c *conn) changeFailure(partly bool, err error) (int16, *string) {
+	code, words := c.failure(c.door.Undecided(partly, err))
+	if code == kerr.NotLeaderForPartition.Code {
+		code = kerr.NotController.Code
+	}
+	return code, words
+}

@@ -1,0 +1,87 @@
+package kafka
+
+import (
+	"context"
+	"crypto/rand"
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// Door serves the Kafka clients of a node.
+type Door struct {
+	*env.Env
+	guard    *access.Guard
+	peers    *peer.Peers
+	replicas *replica.Replicas
+	engine   *engine.Engine
+	port     *port.Port
+
+	converters chan *converter // one for each core, which bounds the memory for unpacked batches
+	groups     groups
+
+	reading     context.Context // ends when the connections shall take no more requests
+	stopReading context.CancelFunc
+	open        context.Context // ends when they shall close
+	closeAll    context.CancelFunc
+	accepting   sync.WaitGroup
+	conns       env.Tasks
+	connected   sync.Map // the keys are all *conn
+}
+
+// New returns the Door of a node. It starts nothing.
+func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port) *Door {
+	d := &Door{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, converters: make(chan *converter, port.Cores)}
+	for range port.Cores {
+		d.converters <- new(converter)
+	}
+	d.groups.all = coordinator.New(&nodeEnv.Memory.State, rand.Text)
+	d.open, d.closeAll = context.WithCancel(nodeEnv.Ctx)
+	d.reading, d.stopReading = context.WithCancel(d.open)
+	return d
+}
+
+// Start serves the connections that the port hands over, until Drain or Disconnect.
+func (d *Door) Start() {
+	d.accepting.Go(func() {
+		for {
+			c, err := d.port.Kafka.Accept()
+			if err != nil {
+				return
+			}
+			if !d.conns.Go(func() { d.serve(c.(*port.Detached)) }) {
+				_ = c.Close()
+			}
+		}
+	})
+}
+
+// DropWaiting closes the connections that wait for a response. While the disk hangs, it may never come.
+func (d *Door) DropWaiting() {
+	for key := range d.connected.Range {
+		if c := key.(*conn); c.waiting.Load() > 0 {
+			d.Requests.Go(c.hangUp) // closing a TLS connection can block
+		}
+	}
+}
+
+// Drain answers the requests that have arrived, and closes the connections. When ctx ends, it closes them at once.
+func (d *Door) Drain(ctx context.Context) {
+	defer context.AfterFunc(ctx, d.closeAll)()
+	_ = d.port.Kafka.Close()
+	d.stopReading()
+	d.accepting.Wait()
+	d.conns.End()
+}
+
+// Disconnect closes all connections, and tells the clients nothing. Drain must follow.
+func (d *Door) Disconnect() {
+	_ = d.port.Kafka.Close()
+	d.closeAll()
+}

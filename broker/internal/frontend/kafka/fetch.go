@@ -1,0 +1,263 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// mostFetch is how many bytes of records a response has at most, and leastFetch how many if memory is short.
+	mostFetch, leastFetch = 4 << 20, 64 << 10
+	// mostWait is how long a Fetch waits at most.
+	mostWait = time.Minute
+	// lookEvery is how often a Fetch that waits looks whether its replicas are cut off or gone, and whether the client still has its rights.
+	lookEvery = 500 * time.Millisecond
+)
+
+// fetching is a Fetch request. It is answered as soon as there is a record, whatever MinBytes says: records that waited in the door could be
+// erased meanwhile. There are no fetch sessions.
+type fetching struct {
+	finder
+	sources   []source
+	deadline  time.Time
+	converter kafkarecord.Converter
+
+	room, records int // how many bytes and records the response may still get
+	reserved      bool
+	found         bool // a source has a record or an error
+}
+
+// source is a partition of a Fetch.
+type source struct {
+	topic       string
+	told        *kmsg.FetchResponseTopicPartition
+	part        *replica.Partition
+	start, next uint64 // offsets; the batch covers those between them
+	room        int
+	batch       fetched
+	err         error
+}
+
+func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	if req.SessionID != 0 {
+		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
+		return
+	}
+	f := &fetching{finder: finder{conn: c}, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
+		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
+	woken := make(chan struct{}, 1)
+	wake := func() { env.Signal(woken) }
+	for _, t := range req.Topics {
+		told := kmsg.FetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions))}
+		for i, asked := range t.Partitions {
+			told.Partitions[i].Default()
+			told.Partitions[i].Partition = asked.Partition
+			s := source{topic: t.Topic, told: &told.Partitions[i], start: uint64(asked.FetchOffset), next: uint64(asked.FetchOffset), room: int(asked.PartitionMaxBytes)}
+			if s.part, s.err = f.partition(t.Topic, asked.Partition); s.err == nil {
+				defer s.part.Followers.Add(wake)()
+			}
+			f.sources = append(f.sources, s)
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+	f.locate()
+	for f.round(); !f.found && time.Now().Before(f.deadline) && c.ctx.Err() == nil; f.round() {
+		f.wait(woken)
+	}
+	for i := range f.sources {
+		f.tell(&f.sources[i])
+	}
+}
+
+// locate checks the offsets. A client jumps after OFFSET_OUT_OF_RANGE, so it gets that only after the leader has confirmed the bounds of the log.
+func (f *fetching) locate() {
+	var unsure []*source
+	for i := range f.sources {
+		s := &f.sources[i]
+		if s.err == nil {
+			s.err = f.mayRead(s.part)
+		}
+		if s.err != nil {
+			continue
+		}
+		s.part.Traffic.Read()
+		f.client.Note(roster.Use{Kind: roster.Fetch, Stream: s.topic})
+		if s.start < s.part.Start() || s.start > s.part.High() {
+			unsure = append(unsure, s)
+		}
+	}
+	if len(unsure) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(f.ctx, replica.ConfirmTime)
+	defer cancel()
+	for _, s := range unsure {
+		p := s.part
+		switch s.err = p.Confirm(ctx); {
+		case s.err != nil:
+		case s.start > p.High():
+			s.err = p.BeyondError(s.start, p.High())
+		case s.start < p.Start():
+			s.err = p.DeletedError(s.start)
+		}
+	}
+}
+
+// wait returns when a partition may have more, or the client's quota may allow more.
+func (f *fetching) wait(woken chan struct{}) {
+	wait := lookEvery
+	if delay := f.meter.Delay(quota.Read); delay > 0 {
+		wait, woken = delay, nil
+	} else if f.behind() {
+		return
+	}
+	timer := time.NewTimer(min(wait, time.Until(f.deadline)))
+	defer timer.Stop()
+	select {
+	case <-woken:
+	case <-timer.C:
+	case <-f.ctx.Done():
+	}
+}
+
+// behind reports whether a source has offsets that no round has looked at.
+func (f *fetching) behind() bool {
+	for i := range f.sources {
+		if s := &f.sources[i]; s.next < s.part.High() {
+			return true
+		}
+	}
+	return false
+}
+
+// round reads what the partitions have. The first record comes whatever its size is, so the partitions take turns to be first.
+func (f *fetching) round() {
+	allowed := f.meter.Delay(quota.Read) == 0
+	invalid := f.valid()
+	for i, first := 0, f.turn; i < len(f.sources); i++ {
+		at := (first + i) % len(f.sources)
+		s := &f.sources[at]
+		if s.err == nil {
+			s.err = cmp.Or(invalid, f.look(s, allowed))
+		}
+		if s.batch.count > 0 && f.turn == first {
+			f.turn = at + 1
+		}
+		f.found = f.found || s.err != nil || s.batch.count > 0
+	}
+}
+
+// look reads from a source, if that is allowed. It returns an error if the client cannot wait for records here.
+func (f *fetching) look(s *source, allowed bool) error {
+	p := s.part
+	high := p.High() // before the rights are checked: later records may have a new subject
+	if p.Gone.Load() {
+		return f.door.replicas.GoneError(p)
+	}
+	if err := f.mayRead(p); err != nil {
+		return err
+	}
+	if s.next >= high && p.Stale() {
+		return errCutOff
+	}
+	if s.next >= high || !allowed || f.reserved && (f.room <= 0 || f.records <= 0) && f.found {
+		return nil
+	}
+	if err := f.reserve(); err != nil {
+		return err
+	}
+	err := f.read(s, high)
+	p.YieldIfDamaged(err)
+	if s.next > s.start { // the next Fetch meets the error again
+		f.found = f.found || err != nil
+		return nil
+	}
+	if replica.Unread(err).Why == replica.Deleted {
+		return cmp.Or(p.Confirm(f.ctx), err)
+	}
+	return err
+}
+
+// reserve takes the memory for the response, and makes the response as small as memory and the client's quota require.
+func (f *fetching) reserve() error {
+	if f.reserved {
+		return nil
+	}
+	f.reserved = true
+	if rates := f.meter.Rates(quota.Read); rates != (wire.Rates{}) {
+		f.room = min(f.room, int(mostFetch*f.meter.Part(0, mostFetch)))
+		f.records = max(int(mostFetch*f.meter.Part(mostFetch, 0)), 1)
+	}
+	for ; f.room > leastFetch; f.room /= 2 {
+		if f.held.TakeSpare(2 * int64(f.room)) { // for the batches, and for the frame
+			return nil
+		}
+	}
+	return f.take(2 * leastFetch)
+}
+
+// read adds the records below high to the batch of a source, as many as fit.
+func (f *fetching) read(s *source, high uint64) error {
+	reader := s.part.Reader(s.next)
+	defer reader.Close()
+	room, full := min(s.room, f.room), false
+	defer func() { f.room -= len(s.batch.b) }()
+	visit := func(r *replica.Record) bool {
+		fits := room
+		if !f.found && s.batch.count == 0 {
+			fits = math.MaxInt
+		}
+		out := f.converter.Out(s.topic, r.Record)
+		if full = f.records == 0 || !s.batch.add(r.Offset, &out, fits); full {
+			s.next = r.Offset
+			return false
+		}
+		s.next = r.Offset + 1
+		f.records--
+		return true
+	}
+	for passed := 0; s.next < high && passed < mostPassed; passed++ {
+		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
+		if err == nil {
+			err = chunk.While(visit)
+		}
+		if err != nil || full {
+			return err
+		}
+		s.next = max(s.next, min(reader.Position(), high))
+	}
+	return nil
+}
+
+// mostPassed is how many reads a source gets in one round. Offsets without records fill no response, and must not keep the others waiting.
+const mostPassed = 64
+
+// tell fills in the response for a source.
+func (f *fetching) tell(s *source) {
+	told := s.told
+	told.RecordBatches, told.HighWatermark = []byte{}, -1
+	if told.ErrorCode = f.code(s.err); s.err != nil {
+		return
+	}
+	told.HighWatermark, told.LogStartOffset = int64(s.part.High()), int64(s.part.Start())
+	told.LastStableOffset = told.HighWatermark
+	told.RecordBatches = s.batch.finish(s.start, s.next)
+	if records, size := s.batch.count, len(told.RecordBatches); records > 0 {
+		f.door.port.Counts().Fetched.Add(1, uint64(records), uint64(size))
+		s.part.Count.Delivered.Add(1, uint64(records), uint64(size))
+		f.client.Read(records, size)
+		f.meter.Charge(quota.Read, records, size)
+	}
+}

@@ -1,0 +1,125 @@
+package kafka
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+// frame reads the fields of a request from its connection. Integers are big-endian. After the first error, all results are zero.
+type frame struct {
+	conn     *conn
+	left     int  // bytes that are not read yet
+	flexible bool // lengths are varints, and structures end with tags
+	err      error
+	scratch  [4]byte
+}
+
+func (f *frame) malformed(what string) {
+	if f.err == nil {
+		f.err = refused(kerr.InvalidRequest, "A request is malformed: %s. The node closes the connection.", what)
+	}
+}
+
+// has reports whether the request has n more bytes.
+func (f *frame) has(n int) bool {
+	if n < 0 || n > f.left {
+		f.malformed("it ends before one of its fields does")
+	}
+	return f.err == nil
+}
+
+// arrived notes the outcome of reading n bytes.
+func (f *frame) arrived(n int, err error) {
+	f.left, f.err = f.left-n, err
+	if errors.Is(err, os.ErrDeadlineExceeded) && f.conn.ctx.Err() == nil {
+		f.conn.door.Closures[env.ClosedFrame].Add(1)
+	}
+}
+
+// renew gives the client FrameTimeout for the next bytes.
+func (f *frame) renew() {
+	if f.err == nil {
+		f.err = f.conn.readWithin(f.conn.door.Config().FrameTimeout)
+	}
+}
+
+// fill reads len(b) bytes. Each link.Piece of them gets FrameTimeout.
+func (f *frame) fill(b []byte) []byte {
+	for rest := b; f.has(len(rest)); f.renew() {
+		n, err := io.ReadAtLeast(f.conn.in, rest, min(len(rest), link.Piece))
+		f.arrived(n, err)
+		if rest = rest[n:]; len(rest) == 0 {
+			break
+		}
+	}
+	if f.err != nil {
+		clear(b)
+	}
+	return b
+}
+
+func (f *frame) skip(n int) {
+	if f.has(n) {
+		f.arrived(f.conn.in.Discard(n))
+	}
+}
+
+func (f *frame) int16() int16 { return int16(binary.BigEndian.Uint16(f.fill(f.scratch[:2]))) }
+
+func (f *frame) int32() int32 { return int32(binary.BigEndian.Uint32(f.fill(f.scratch[:4]))) }
+
+func (f *frame) uvarint() (v int) {
+	for shift := 0; shift < 35; shift += 7 {
+		b := f.fill(f.scratch[:1])[0]
+		if v |= int(b&0x7f) << shift; b < 0x80 {
+			return v
+		}
+	}
+	f.malformed("a number is too long")
+	return 0
+}
+
+// length reads the length of an array or of bytes. Null is -1.
+func (f *frame) length() int {
+	if f.flexible {
+		return f.uvarint() - 1
+	}
+	return int(f.int32())
+}
+
+// mostText is how many bytes of a name the door keeps. Valid names are shorter.
+const mostText = 255
+
+// text reads a string, and returns its first mostText bytes. ok is false for null.
+func (f *frame) text() (s string, ok bool) {
+	var n int
+	if f.flexible {
+		n = f.length()
+	} else {
+		n = int(f.int16())
+	}
+	if n < 0 || !f.has(n) {
+		return "", false
+	}
+	s = string(f.fill(make([]byte, min(n, mostText))))
+	f.skip(n - len(s))
+	return s, true
+}
+
+// tags passes over the tags at the end of a structure.
+func (f *frame) tags() {
+	if !f.flexible {
+		return
+	}
+	for n := f.uvarint(); n > 0 && f.err == nil; n-- {
+		f.uvarint()
+		f.skip(f.uvarint())
+	}
+}

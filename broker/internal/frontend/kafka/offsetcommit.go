@@ -1,0 +1,42 @@
+package kafka
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+)
+
+// offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and changes nothing.
+func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
+	refusal := c.asMember(r, func(all *coordinator.Coordinator, now time.Time) error { return all.Commit(now, r) })
+	named := c.namedOffsets()
+	if refusal == nil {
+		given := make(map[*consume.Offset]bool)
+		for _, t := range req.Topics {
+			for _, p := range t.Partitions {
+				if o, _ := named.of(t.Topic, p.Partition); p.Offset >= 0 {
+					o.Next, o.Metadata, given[o] = uint64(p.Offset), orEmpty(p.Metadata), true
+				}
+			}
+		}
+		// Not c.ctx: a client may commit, and close its connection without waiting for the answer.
+		c.caller.CommitOffsets(c.door.open, req.Group, r.Generation < 0, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
+	}
+	for _, t := range req.Topics {
+		told := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			err := refusal
+			if err == nil {
+				o, _ := named.of(t.Topic, p.Partition)
+				err = o.Err
+			}
+			told.Partitions = append(told.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(err)})
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+}

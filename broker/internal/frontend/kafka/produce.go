@@ -1,0 +1,300 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// itemCost is about what the door keeps for each topic and each partition of a Produce request, until it has answered.
+	itemCost = 512
+	// leastProduceTime is how long the door waits for the log, if the client asks for less. Some send 0.
+	leastProduceTime = 5 * time.Second
+	// slowBatch is how long a batch may arrive before the request gets more time.
+	slowBatch = 10 * time.Millisecond
+)
+
+// producing is a Produce request. The door reads it field by field, and hands each batch to the log before it reads the next one. So a large
+// request needs no more memory than its largest batch.
+//
+//	TransactionalID string (since version 3) | Acks i16 | Timeout i32 | topics: Name string, partitions: Number i32, Batch bytes
+type producing struct {
+	finder
+	frame   *frame
+	ctx     context.Context // ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
+	cancel  context.CancelFunc
+	refusal error // of the whole request
+	resp    kmsg.ProduceResponse
+	stored  []storing // one for each partition of resp
+}
+
+// storing is one batch on its way to the log.
+type storing struct {
+	producer *engine.Producer
+	parts    []*engine.Publication // that the log has taken; see converter.convert
+	bytes    int                   // of the parts
+	err      error                 // why the log has not taken all parts
+}
+
+func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
+	p := &producing{finder: finder{conn: c}, frame: f, resp: kmsg.ProduceResponse{Version: version}}
+	if version < 3 {
+		p.refusal = errOldFormat
+	} else if id, _ := f.text(); id != "" {
+		p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+	}
+	acks, timeout := f.int16(), time.Duration(f.int32())*time.Millisecond
+	if acks < -1 || acks > 1 {
+		p.refusal = refused(kerr.InvalidRequiredAcks, "acks is %d. Use all, 1 or 0.", acks)
+	}
+	p.allow(min(max(timeout, leastProduceTime), env.RequestTimeout))
+	for topics := f.length(); topics > 0 && f.err == nil; topics-- {
+		p.readTopic()
+	}
+	f.tags()
+	f.skip(f.left)
+	meter := c.meter
+	finish := func() ([]byte, bool) {
+		defer p.cancel()
+		failed := p.await(meter)
+		if acks == 0 && failed != nil { // a client that gets no answers notices an error only by the end of its connection
+			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage)
+		}
+		if acks == 0 || f.err != nil {
+			return nil, failed == nil
+		}
+		return encode(correlation, &p.resp), true
+	}
+	if f.err != nil { // the batches before the error are on their way, and have to be counted
+		c.waiting.Add(1)
+		c.answers <- answer{finish: finish, held: c.held}
+	}
+	return answer{finish: finish}, f.err
+}
+
+// allow has the request end after d.
+func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeout(p.door.open, d) }
+
+// receive reads a batch. If that takes long, the time does not count for the request: the link is narrow.
+func (p *producing) receive(into []byte) []byte {
+	began := time.Now()
+	if p.frame.fill(into); time.Since(began) > slowBatch {
+		deadline, _ := p.ctx.Deadline()
+		p.cancel()
+		p.allow(deadline.Sub(began))
+	}
+	return into
+}
+
+func (p *producing) readTopic() {
+	f := p.frame
+	t := kmsg.NewProduceResponseTopic()
+	t.Topic, _ = f.text()
+	f.err = cmp.Or(f.err, p.take(itemCost))
+	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
+		number, size := f.int32(), max(f.length(), 0)
+		s := p.readBatch(t.Topic, number, size)
+		f.tags()
+		told := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
+		told.Partition, told.BaseOffset, told.LogAppendTime, told.LogStartOffset = number, -1, noTime, -1
+		t.Partitions = append(t.Partitions, told)
+		p.stored = append(p.stored, s)
+		f.err = cmp.Or(f.err, p.take(itemCost))
+	}
+	f.tags()
+	p.resp.Topics = append(p.resp.Topics, t)
+}
+
+var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this batch did.")
+
+// readBatch reads a batch of so many bytes, and sends it on its way.
+func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
+	f := p.frame
+	if s.err = p.refusal; s.err == nil && size > mostPacked {
+		s.err = batchTooLarge(size-batchHeader, true)
+	}
+	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
+		s.err = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+	}
+	if s.err == nil && f.has(size) {
+		s.err = p.take(size)
+	}
+	if f.renew(); s.err != nil || f.err != nil {
+		f.skip(size)
+		return storing{err: cmp.Or(s.err, errUnfinished)}
+	}
+	defer p.held.Add(-int64(size))
+	packed := p.receive(byteslice.Get(size))
+	defer byteslice.Put(packed)
+	if f.err != nil {
+		return storing{err: errUnfinished}
+	}
+	if s.err = p.store(&s, topic, number, packed); s.err != nil {
+		if _, own := errors.AsType[*refusal](s.err); !own {
+			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
+		}
+	}
+	f.renew()
+	return s
+}
+
+// store hands a batch to the log.
+func (p *producing) store(s *storing, topic string, number int32, packed []byte) error {
+	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
+		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
+	}
+	st, err := p.stream(topic)
+	if err != nil {
+		return err
+	}
+	batch, err := parseBatch(packed)
+	if err != nil {
+		return err
+	}
+	p.client.Published(batch.count, len(packed))
+	err = p.surely(func() (err error) {
+		st = cmp.Or(p.door.Catalog.State().Streams[st.ID], st)
+		s.producer, err = p.caller.Open(&wire.Open{Stream: st.ID, Partition: uint32(number), MapVersion: st.MapVersion, Producer: batch.producer, Epoch: batch.epoch})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.producer.Kafka = true
+	now := p.door.Config().Clock().UnixMilli()
+	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
+		wait := engine.Congested(err)
+		if wait == 0 {
+			return p.explain(err, s.producer, st)
+		}
+		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
+		if !p.door.Pause(wait) || p.ctx.Err() != nil {
+			return refused(kerr.RequestTimedOut, "%v", err)
+		}
+	}
+	p.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
+	return nil
+}
+
+// publish hands those parts of a batch to the log that it has not taken yet.
+func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now int64) error {
+	if err := p.meter.MayStore(); err != nil {
+		return err
+	}
+	v := <-p.door.converters
+	defer func() { p.door.converters <- v }()
+	parts, err := v.convert(batch, st, now, p.leftOver(st))
+	if err != nil {
+		return err
+	}
+	parts = parts[len(s.parts):]
+	sent, err := s.producer.Publish(&v.workspace, parts)
+	for i, pub := range sent {
+		s.parts, s.bytes = append(s.parts, pub), s.bytes+len(parts[i])
+		p.meter.Charge(quota.Store, int(pub.Count), len(parts[i]))
+	}
+	return err
+}
+
+// mostOrigins is how many other streams leftOver looks for in one batch. Each search compares with all streams.
+const mostOrigins = 64
+
+// leftOver returns a function that reports whether a header names a subject of another stream that the client may read. Programs copy the
+// headers of a fetched record when they pass it on to another topic, and st can never capture that subject.
+func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
+	var origins []*cluster.Stream
+	searches := 0
+	return func(h wire.Header) bool {
+		if string(h.Name) != kafkarecord.SubjectHeader {
+			return false
+		}
+		subject := string(h.Value)
+		if st.Captures(subject) {
+			return false
+		}
+		if slices.ContainsFunc(origins, func(o *cluster.Stream) bool { return o.Captures(subject) }) {
+			return true
+		}
+		if searches++; searches > mostOrigins {
+			return false
+		}
+		other := c.door.Catalog.State().StreamOf(subject)
+		if other == nil || other.ID == st.ID || !c.caller.Could(auth.Read, "", other.AllSubjects()...) {
+			return false
+		}
+		origins = append(origins, other)
+		return true
+	}
+}
+
+// explain returns what a client learns if the engine has refused its batch.
+func (p *producing) explain(err error, producer *engine.Producer, st *cluster.Stream) error {
+	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
+		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, uncaptured.Subject)
+	}
+	if codes[p.door.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
+		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the earlier batches.
+		part := producer.Partition()
+		return cmp.Or(part.Confirm(p.ctx), part.CheckLeads(), err)
+	}
+	return err
+}
+
+// await fills in the outcome of each batch. It returns one that has an error, or nil.
+func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition) {
+	stored := p.stored
+	for _, t := range p.resp.Topics {
+		for i := range t.Partitions {
+			s, told := &stored[0], &t.Partitions[i]
+			if stored = stored[1:]; len(s.parts) > 0 {
+				told.BaseOffset, s.err = p.outcome(s, meter)
+				told.LogStartOffset = int64(s.producer.Partition().Start())
+			}
+			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
+				failed = told
+			}
+		}
+	}
+	return failed
+}
+
+// outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be stored, and only
+// REQUEST_TIMED_OUT tells a client that.
+func (p *producing) outcome(s *storing, meter *quota.Meter) (offset int64, err error) {
+	records, apart := 0, false
+	err = s.err
+	for _, pub := range s.parts {
+		if err == nil {
+			err = pub.Wait(p.ctx)
+		}
+		apart = apart || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+		records += int(pub.Count)
+	}
+	count := p.door.port.Counts()
+	if err != nil {
+		meter.Charge(quota.Store, -records, -s.bytes)
+		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))
+		return -1, refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
+	}
+	count.Acknowledged(uint32(records), int64(s.bytes))
+	if apart { // other records lie between its parts, and clients count on from the first offset
+		return -1, nil
+	}
+	return int64(s.parts[0].Offset), nil
+}

@@ -1,0 +1,429 @@
+package native
+
+import (
+	"runtime/debug"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// cursorState says what a cursor does. In every state but cursorReading the cursor belongs to its loop.
+type cursorState uint8
+
+const (
+	cursorIdle    cursorState = iota // between two steps
+	cursorWaiting                    // for the high watermark to rise: stands in its watch
+	cursorStarved                    // for credit
+	cursorParked                     // for its client to read, or for memory: stands in session.parked
+	cursorReading                    // a reader goroutine has it
+	cursorEnded
+)
+
+// sink is what a cursor reads for: a subscription or a fetch. Its methods run on the loop.
+type sink interface {
+	// open reports whether a frame may be sent now. If not, the cursor is starved.
+	open() bool
+	// room is how many bytes may be read now: what open allows, less what is reserved for reads under way.
+	room() int
+	// starved tells the sink that the cursor waits for credit. The sink feeds the cursor later.
+	starved(c *cursor)
+	// reserve counts the bytes that a read was asked for. release takes them back when the read has ended. After that, woken lets other
+	// cursors use what is left.
+	reserve(bytes int)
+	release(bytes int)
+	woken()
+	// ready takes a RECORDS frame of size bytes, which is at the end of the session's output. It reports whether the cursor goes on.
+	ready(c *cursor, size int) bool
+	// caughtUp is called when nothing is left below the high watermark. It reports whether the cursor waits for more.
+	caughtUp(c *cursor) bool
+	// failed takes an error of reading. passed says that the cursor has moved past the records that failed, and can go on. It reports
+	// whether the cursor goes on.
+	failed(c *cursor, err error, passed bool) bool
+}
+
+// cursor is a place in one partition from which a client reads.
+//
+// On the loop, feed appends frames of recent records to the session's output. Everything else is work for a reader goroutine: there run
+// builds a frame, and readDone, on the loop again, sends it. A frame that arrives when the client has no credit left is dropped, and read
+// again later. If nothing can be sent now, wait sets the state that says what the cursor waits for. If the cursor holds a segment (cold), a
+// reader goroutine first has to release the segment (releasing); then feed looks again.
+type cursor struct {
+	session    *session
+	part       *replica.Partition
+	sink       sink
+	corr       uint32
+	filter     string // of the subjects that the client may see; empty: all
+	whole      bool   // the client wants no pieces of batches
+	state      cursorState
+	start      wire.Start
+	located    bool   // start has been resolved, so next is known
+	next       uint64 // first offset not yet sent or filtered out
+	announced  uint64 // the next offset that the last RECORDS told the client
+	frameEnd   uint64 // what next will be when the frame that is being built is sent
+	gaveWay    bool   // the loop will call feed
+	watchIndex int    // in watch.cursors, while the cursor waits there
+
+	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
+	reader    *replica.Reader
+	cold      bool   // reader holds a segment: closing it may touch the disk
+	releasing bool   // this read only releases that segment
+	batches   uint64 // of the frame that is being built
+	records   uint64
+	ask       int    // bytes to read, reserved with the sink
+	held      int64  // counted in session.held
+	frame     []byte // a whole RECORDS frame; empty if all records were filtered out
+	err       error
+}
+
+// announceEvery is how many offsets may be filtered out before the client gets a RECORDS without records. That tells the client how far the
+// cursor is, so that it does not resume far behind.
+const announceEvery = 1 << 16
+
+func (c *cursor) readable() bool { return c.next < c.part.High() }
+
+// resumeStart is where another cursor would go on.
+func (c *cursor) resumeStart() wire.Start {
+	if !c.located { // a reader goroutine is still looking for the time to begin at
+		return c.start
+	}
+	return wire.Start{From: wire.FromOffset, Value: c.next}
+}
+
+// locate resolves the starting point. A time needs the disk, so a reader goroutine resolves it later. locate runs before the client's
+// request is answered. So a reader that begins at FromNext gets all records that are acknowledged after that answer.
+func (c *cursor) locate() error {
+	high, first := c.part.High(), c.part.Start()
+	switch c.start.From {
+	case wire.FromFirst:
+		c.next = first
+	case wire.FromLast:
+		c.next = max(first, high-min(high, c.part.OffsetsOfNewest(1)))
+	case wire.FromNext:
+		c.next = high
+	case wire.FromOffset:
+		if c.next = c.start.Value; c.next > high {
+			return c.part.BeyondError(c.next, high)
+		}
+	case wire.FromTime:
+		return nil
+	}
+	c.located, c.announced = true, c.next
+	c.reader = c.part.Reader(c.next)
+	return nil
+}
+
+// feed moves the cursor as far as memory, credit and the client allow. It runs on the loop. If the disk has to be read, or a batch to be
+// cut, a reader goroutine goes on.
+func (c *cursor) feed() {
+	s := c.session
+	for c.state == cursorIdle && s.state < stateClosing {
+		if s.loop.over() {
+			c.giveWay()
+			return
+		}
+		switch {
+		case !c.sink.open():
+			c.wait(cursorStarved)
+			return
+		case !s.mayRead():
+			c.wait(cursorParked)
+			return
+		case c.located && !c.readable():
+			if c.sink.caughtUp(c) {
+				c.wait(cursorWaiting)
+			}
+			return
+		}
+		room := c.sink.room()
+		if room <= 0 {
+			c.wait(cursorStarved)
+			return
+		}
+		if !c.located {
+			c.read(room)
+			return
+		}
+		limit := c.part.High()
+		c.reader.Seek(c.next)
+		chunk, hot := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
+		if !hot || c.cutNeeded(chunk) {
+			c.read(room)
+			return
+		}
+		at := len(s.output())
+		var err error
+		s.out, err = c.build(s.out, chunk, limit)
+		c.deliver(len(s.out)-at, err)
+	}
+}
+
+// giveWay lets the loop's other connections have their turn. Then the cursor goes on.
+func (c *cursor) giveWay() {
+	if c.gaveWay {
+		return
+	}
+	c.gaveWay = true
+	c.session.loop.yield(func() {
+		c.gaveWay = false
+		c.contained((*cursor).feed)
+	})
+}
+
+// contained calls step. A panic in it ends the cursor's session, and no other.
+func (c *cursor) contained(step func(*cursor)) {
+	defer c.session.contain()
+	step(c)
+}
+
+// wait puts the cursor into a state that another event ends. If the reader holds a segment, a reader goroutine releases the segment first.
+// Otherwise retention could not delete the segment while the cursor waits.
+func (c *cursor) wait(in cursorState) {
+	if c.cold {
+		c.releasing = true
+		c.submit()
+		return
+	}
+	if c.reader != nil {
+		c.reader.Leave() // releases memory only, so the loop may call it
+	}
+	c.state = in
+	switch in {
+	case cursorStarved:
+		c.sink.starved(c)
+	case cursorWaiting:
+		c.watch().add(c)
+	case cursorParked:
+		c.session.park(c)
+	}
+}
+
+const (
+	// readAhead is how many unsent bytes of one client stop its cursors. To read more than the client takes is wasted work.
+	readAhead = 2 << 20
+	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of what the client has taken.
+	firstAhead = 128 << 10
+
+	// littleAhead is how many bytes may wait for a client although other clients that do not read have filled the node's memory.
+	littleAhead = 64 << 10
+)
+
+// mayRead reports whether more may be read for the client: little waits for it, the node has memory, and the client is below its rates.
+func (s *session) mayRead() bool {
+	unsent, cfg := int64(s.backlog()), s.server.Config()
+	all, most := unsent+s.held, cfg.OutboundMemory
+	if all <= littleAhead {
+		most += most / 2 // clients that read go on while the node waits for those that do not
+	}
+	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most && s.meter.Delay(quota.Read) == 0
+}
+
+// ahead is how many unsent bytes stop the client's cursors.
+func (s *session) ahead() int64 {
+	return min(max((s.progress.written-int64(s.unsent()))/2, firstAhead), readAhead)
+}
+
+func (c *cursor) watch() *watch { return c.session.loop.watchOf(c.part) }
+
+// deliver finishes a frame of size bytes that was appended to the session's output for this cursor. Size 0 means that all records were
+// filtered out.
+func (c *cursor) deliver(size int, err error) {
+	if err != nil {
+		c.fail(err)
+		return
+	}
+	c.next = c.frameEnd
+	if size == 0 {
+		return
+	}
+	c.announced = c.next
+	c.count(size)
+	c.session.account()
+	if !c.sink.ready(c, size) {
+		c.end()
+	}
+}
+
+// count adds a frame that is being sent to the metrics.
+func (c *cursor) count(size int) {
+	flow := &c.session.loop.count.Pushed
+	if f, fetched := c.sink.(*fetch); fetched {
+		flow = &c.session.loop.count.Fetched
+		f.span.Fetched(0, size)
+		f.span = nil
+	}
+	flow.Add(c.batches, c.records, uint64(size))
+	c.session.countRead(int(c.records), size)
+	c.part.Count.Delivered.Add(c.batches, c.records, uint64(size))
+}
+
+// fail tells the sink of an error. If it is known where the unreadable records end, the cursor first moves there.
+func (c *cursor) fail(err error) {
+	if c.part.Gone.Load() {
+		c.end() // the stream was deleted: forget tells the sessions
+		return
+	}
+	gap := replica.Unread(err)
+	// A client that cannot read from other replicas would never get past the damage.
+	_, consumes := c.sink.(*consumption)
+	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
+		told := *gap.Told
+		told.Bits, gap.Why = 0, replica.Lost
+		err = &told
+	}
+	passed := c.located && gap.Final() && gap.End > c.next
+	if passed {
+		c.next = gap.End
+	}
+	if !c.sink.failed(c, err, passed) {
+		c.end()
+	}
+}
+
+// end releases the reader. If a reader goroutine has the cursor, readDone does it later.
+func (c *cursor) end() {
+	was := c.state
+	c.state = cursorEnded
+	switch was {
+	case cursorReading, cursorEnded:
+		return
+	case cursorWaiting:
+		c.watch().remove(c)
+	case cursorParked:
+		c.session.unparked()
+	}
+	c.closeReader()
+}
+
+// hold sets how many bytes a read for the cursor may take.
+func (c *cursor) hold(bytes int64) {
+	c.session.held += bytes - c.held
+	c.held = bytes
+	c.session.account()
+}
+
+func (c *cursor) closeReader() {
+	c.hold(0)
+	if c.reader != nil && c.cold {
+		c.session.server.readers.submit(job{close: c.reader})
+	} else if c.reader != nil {
+		c.reader.Close()
+	}
+	c.reader = nil
+	c.releaseFrame()
+}
+
+// releaseFrame returns the frame's buffer for reuse.
+func (c *cursor) releaseFrame() {
+	if b := c.frame; b != nil {
+		replica.Frames.Put(&b)
+	}
+	c.frame = nil
+}
+
+// read hands the cursor to a reader goroutine, which reads up to room bytes.
+func (c *cursor) read(room int) {
+	c.ask = min(room, replica.ChunkBytes)
+	c.sink.reserve(c.ask)
+	c.hold(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
+	c.submit()
+}
+
+func (c *cursor) submit() {
+	c.state = cursorReading
+	if c.distant() {
+		c.session.server.storeReaders.submit(job{cursor: c})
+		return
+	}
+	c.session.server.readers.submit(job{cursor: c})
+}
+
+// run does the cursor's work off the loop. A panic becomes the error of this read.
+func (c *cursor) run() {
+	defer func() {
+		if r := recover(); r != nil {
+			c.session.log.Error("panic while reading for a connection", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			c.frame, c.err = c.frame[:0], env.ErrPanic
+		}
+	}()
+	if c.releasing {
+		c.reader.Leave()
+		c.cold = false
+		return
+	}
+	if c.frame == nil {
+		c.frame = *replica.Frames.Get().(*[]byte)
+	}
+	c.frame = c.frame[:0]
+	c.err = c.readFrame()
+}
+
+// readFrame builds a frame with the next records. If the cursor does not know yet where it begins, readFrame finds that out instead.
+func (c *cursor) readFrame() error {
+	if !c.located {
+		at, err := c.part.Resolve(c.start)
+		c.frameEnd, c.reader = at, c.part.Reader(at)
+		return err
+	}
+	limit := c.part.High()
+	c.reader.Seek(c.next)
+	chunk, err := c.reader.Next(limit, c.ask)
+	c.cold = c.reader.Holds()
+	if err == nil {
+		c.frame, err = c.build(c.frame, chunk, limit)
+	}
+	return err
+}
+
+// readDone takes the cursor back from its reader goroutine. It runs on the loop.
+func (c *cursor) readDone() {
+	c.sink.release(c.ask)
+	c.ask = 0
+	if c.state == cursorEnded || c.session.state == stateClosed {
+		c.state = cursorEnded
+		c.closeReader()
+		if c.session.state != stateClosed {
+			c.sink.woken() // other cursors may wait for the bytes that this one had reserved
+		}
+		return
+	}
+	c.state = cursorIdle
+	c.hold(0)
+	switch {
+	case c.releasing:
+		c.releasing = false
+	case c.err != nil:
+		c.fail(c.err)
+	case !c.located:
+		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
+	case len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
+	default:
+		c.sendFrame()
+	}
+	c.releaseFrame()
+	c.feed()
+	c.sink.woken()
+	c.session.unpark()
+}
+
+// sendFrame adds the frame that a reader goroutine has built to the session's output.
+func (c *cursor) sendFrame() {
+	s, size := c.session, len(c.frame)
+	if out := s.output(); len(out) == 0 {
+		s.out, c.frame = c.frame, out // swapped, not copied
+	} else {
+		s.out = append(out, c.frame...)
+	}
+	c.deliver(size, nil)
+}
+
+// distant reports whether the cursor's next read waits for the object store.
+func (c *cursor) distant() bool {
+	if !c.located {
+		return c.part.InStore(c.part.Start())
+	}
+	return !c.releasing && c.part.InStore(c.next)
+}

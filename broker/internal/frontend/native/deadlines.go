@@ -1,0 +1,150 @@
+package native
+
+import (
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// slowestFrame is how fast a frame that is older than FrameTimeout has to arrive, in bytes a second. One byte now and then is not
+	// enough. A link of 4 KiB/s is, also with TLS.
+	slowestFrame = 3 << 10
+	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
+	leastTaken = 64 << 10
+	// vanishedAfter is how long a client's kernel may be silent while the node's kernel sends it unacknowledged data again.
+	vanishedAfter = 10 * time.Second
+	// vanishedEvery is how often the node asks its kernel about a silent client, as that is a system call.
+	vanishedEvery = 3 * time.Second
+)
+
+// progress is what checkDeadlines remembers about a session.
+type progress struct {
+	frameBegan  time.Time // when the frame that is arriving began; zero if none is
+	written     int64     // bytes ever given to gnet
+	taken       int64     // of written, the bytes that the client had taken at takenAt
+	takenAt     time.Time // zero while nothing waits
+	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
+	kernelAsked time.Time // when vanished last asked the kernel
+
+	reported      int64     // of written, the bytes that the client says it has received
+	writtenBefore int64     // written at the time of unanswered
+	unanswered    time.Time // when the first bytes arrived after the last write
+}
+
+// arrived notes whether a frame is arriving. consumed tells that the one before it has been served.
+func (p *progress) arrived(partial, consumed bool, now time.Time) {
+	switch {
+	case !partial:
+		p.frameBegan = time.Time{}
+	case consumed || p.frameBegan.IsZero():
+		p.frameBegan = now
+	}
+}
+
+func (s *session) checkDeadlines(now time.Time) {
+	if s.final > 0 { // the error that ends the connection is written when this round ends
+		return
+	}
+	cfg := s.server.Config()
+	s.shut()
+	s.checkMembers(now)
+	silent := now.Sub(s.heard)
+	switch {
+	case s.state == stateShut && silent > lingering, s.state >= stateClosing && silent > cfg.DrainTimeout:
+		s.hangUp()
+	case s.vanished(now, silent):
+		s.drop(env.ClosedVanished, "connection closed: the client has vanished")
+	case s.stuck(now, cfg.SlowConsumerTimeout):
+		s.drop(env.ClosedConsumer, "connection closed: the client does not read what is sent to it")
+	case s.tookNothing() && s.leavesMuch():
+		s.drop(env.ClosedUnsent, "connection closed: the client does not read its answers")
+	case s.state >= stateClosing:
+	case s.state < stateReady:
+		if now.Sub(s.since) > cfg.HandshakeTimeout {
+			s.timeOut(env.ClosedHandshake, "no HELLO within %s", cfg.HandshakeTimeout)
+		}
+	case silent > s.idleTimeout():
+		s.timeOut(env.ClosedIdle, "nothing came for %s: send PING if there is nothing else to send", s.idleTimeout())
+	case s.frameLate(now, silent, cfg.FrameTimeout):
+		s.timeOut(env.ClosedFrame, "a frame has not arrived whole within %s: send it without pauses", cfg.FrameTimeout)
+	}
+}
+
+func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
+	if s.progress.frameBegan.IsZero() {
+		return false
+	}
+	age, slowest := now.Sub(s.progress.frameBegan), float64(slowestFrame)
+	if s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2 { // the others need the memory
+		limit, slowest = limit/8, slowest*8
+	}
+	return silent > limit || age > limit && float64(s.conn.InboundBuffered()) < slowest*age.Seconds()
+}
+
+// stuck reports whether the client has left its output for too long. Bytes that the kernel holds count as not taken: gnet sees that a
+// client reads slowly only when the kernel has much room again.
+func (s *session) stuck(now time.Time, limit time.Duration) bool {
+	p := &s.progress
+	unsent := int64(s.unsent())
+	if unsent == 0 {
+		p.takenAt = time.Time{}
+		return false
+	}
+	if s.server.Outbound.Load() > s.server.Config().OutboundMemory { // the others need the memory
+		limit /= 8
+	}
+	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {
+		p.taken, p.takenAt = taken, now
+	}
+	return now.Sub(p.takenAt) > limit
+}
+
+// tookNothing reports whether the client has taken nothing since the last call.
+func (s *session) tookNothing() bool {
+	taken := s.progress.written - int64(s.unsent())
+	idles := taken == s.progress.takenBefore
+	s.progress.takenBefore = taken
+	return idles
+}
+
+// vanished asks the kernel from time to time whether the kernel of a silent client still answers.
+func (s *session) vanished(now time.Time, silent time.Duration) bool {
+	if silent < vanishedAfter || now.Sub(s.progress.kernelAsked) < vanishedEvery {
+		return false
+	}
+	s.progress.kernelAsked = now
+	return sys.Unanswered(s.conn.Fd()) > vanishedAfter
+}
+
+// timeOut ends the connection with an error that the client can read.
+func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
+	s.countClosure(why)
+	s.fatal(&wire.Error{Code: wire.CodeIdle, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(format, args...)})
+}
+
+// drop ends the connection without an error, as the client does not read.
+func (s *session) drop(why env.CloseReason, say string) {
+	s.countClosure(why)
+	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
+	s.hangUp()
+}
+
+// hangUp closes the connection. The loop's turn goes on.
+func (s *session) hangUp() {
+	began := s.loop.began
+	_ = s.loop.events.Close(s.socket()) // calls OnClose, which changes began
+	s.loop.began = began
+}
+
+// countClosure counts the closure, unless the session is ending already.
+func (s *session) countClosure(why env.CloseReason) {
+	if s.state < stateClosing {
+		s.server.Closures[why].Add(1)
+	}
+}

@@ -1,0 +1,198 @@
+package native
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// fetch is a Corr that FETCH made. One RECORDS answers it. Only its session's loop touches it.
+type fetch struct {
+	request
+	cursor   *cursor
+	filter   string     // that the client gave; empty: it reads all subjects of the stream
+	check    *readCheck // only without a filter
+	maxBytes int
+	deadline time.Time
+	timer    *time.Timer
+	span     *telemetry.Span // nil: not traced, or ended
+	code     wire.Code       // the error that answered it; 0: RECORDS
+}
+
+// maxFetchWait is how long a FETCH can wait at most.
+const maxFetchWait = time.Minute
+
+// fetch serves FETCH.
+func (s *session) fetch(corr uint32, q *wire.Fetch) error {
+	if q.Filter != "" {
+		if err := wire.ValidFilter(q.Filter); err != nil {
+			return err
+		}
+	}
+	if err := s.mayKnow(q.Stream); err != nil {
+		return err
+	}
+	p, err := s.server.replicas.Find(q.Stream, q.Partition)
+	if err != nil {
+		return err
+	}
+	if err := s.authorize(auth.Read, "", fetchedSubjects(q.Filter, p)...); err != nil {
+		return err
+	}
+	p.Traffic.Read()
+	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
+	switch {
+	case (q.Latest > 0 || q.Newest) && s.meter.Delay(quota.Read) > 0: // these have no cursor that could wait
+		return s.fetchLater(corr, *q)
+	case q.Latest > 0:
+		return s.fetchLatest(corr, q, p)
+	case q.Newest:
+		return s.fetchNewest(corr, q, p)
+	}
+	lacks := p.Lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset
+	if !lacks || !p.Replicated() {
+		return s.fetchFrom(corr, q, p)
+	}
+	// This replica may lack the records. It denies that they exist only after the leader has confirmed how far the log reaches.
+	wanted := *q
+	return s.later(corr, p.Confirm, func() {
+		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the rules may have changed
+		if err == nil {
+			err = s.fetchFrom(corr, &wanted, p)
+		}
+		if err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// fetchedSubjects returns the subjects that a client must be allowed to read for a FETCH with this filter.
+func fetchedSubjects(filter string, p *replica.Partition) []string {
+	if filter != "" {
+		return []string{filter}
+	}
+	return p.Stream().AllSubjects()
+}
+
+// fetchFrom serves FETCH from this replica, which has the records if any replica has them.
+func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) error {
+	if p.Gone.Load() { // since a moment ago, and session.forget has not seen this fetch
+		return s.server.replicas.GoneError(p)
+	}
+	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+		return s.unreadAnswers(waits)
+	}
+	c := &cursor{session: s, part: p, corr: corr, start: q.Start, whole: q.MaxBytes == wire.WholeBatches}
+	if q.Filter != "" {
+		c.filter = filterFor(q.Filter, p.Stream(), p.Upcoming.Load())
+	}
+	if err := c.locate(); err != nil {
+		return err
+	}
+	r, err := s.begin(corr)
+	if err != nil {
+		return err
+	}
+	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1)}
+	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
+	f.cursor, c.sink = c, f
+	if q.Filter == "" {
+		f.check = s.newReadCheck(p.Stream())
+	}
+	if s.server.Tracer.Sample() {
+		f.span = s.server.Tracer.Fetch(p.Stream().Name, p.Number)
+	}
+	s.conversations[corr] = f // replaces the plain request
+	if q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset {
+		s.finish(corr)
+		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: p.High(),
+			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.High())}
+	}
+	f.cursor.feed()
+	return nil
+}
+
+// unreadAnswers is the error of a fetch by a client that does not read its answers.
+func (s *session) unreadAnswers(waits int64) error {
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
+		Message: fmt.Sprintf("%d bytes are being read for this client or wait for it: read them before fetching more", waits)}
+}
+
+// end implements conversation.
+func (f *fetch) end() {
+	f.request.end()
+	f.cursor.end()
+	f.span.Fetched(f.code, 0)
+	f.span = nil
+	if f.timer != nil {
+		f.timer.Stop()
+	}
+}
+
+// open implements sink.
+func (f *fetch) open() bool { return true }
+
+// room implements sink.
+func (f *fetch) room() int { return f.maxBytes }
+
+func (f *fetch) starved(*cursor) {} // never called, as open is always true
+
+func (f *fetch) reserve(int) {}
+
+func (f *fetch) release(int) {}
+
+func (f *fetch) woken() {}
+
+// ready implements sink.
+func (f *fetch) ready(*cursor, int) bool {
+	f.session.finish(f.corr)
+	return false
+}
+
+// caughtUp implements sink. It waits for records, or answers that there are none. A replica that is stale cannot know that.
+func (f *fetch) caughtUp(c *cursor) bool {
+	if c.part.Stale() {
+		return f.failed(c, errCutOff, false)
+	}
+	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {
+		if f.timer == nil {
+			f.timer = time.AfterFunc(wait, func() { f.session.loop.post(func() { f.cursor.contained(func(*cursor) { f.timeout() }) }) })
+		}
+		return true
+	}
+	f.empty()
+	return false
+}
+
+func (f *fetch) timeout() {
+	if s := f.session; s.state != stateClosed && s.conversations[f.corr] == conversation(f) && f.cursor.state == cursorWaiting {
+		f.empty()
+	}
+}
+
+// empty answers without records.
+func (f *fetch) empty() {
+	s, c := f.session, f.cursor
+	s.finish(f.corr)
+	out, at := wire.BeginRecords(s.output(), f.corr, &wire.RecordsHeader{
+		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: c.part.Start(),
+		HighWatermark: c.part.High(), First: c.next, Next: c.next,
+	})
+	s.out = wire.EndRecords(out, at)
+}
+
+// failed implements sink.
+func (f *fetch) failed(_ *cursor, err error, _ bool) bool {
+	s := f.session
+	we := s.server.WireError(err)
+	f.code = we.Code
+	s.finish(f.corr)
+	s.refuseRequest(f.corr, we)
+	return false
+}

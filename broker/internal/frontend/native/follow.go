@@ -1,0 +1,223 @@
+package native
+
+import (
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// maxRemembered bounds the partitions in resumeAt, for all subscriptions of a connection. In others a subscription begins at the first
+// record.
+const maxRemembered = 4096
+
+// announceIncomplete tells a client that subscribes to a stream that this node lacks partitions of it. If the client cannot read them from
+// other nodes, its subscription ends.
+func (s *session) announceIncomplete(st *cluster.Stream) {
+	told := false
+	for sub := range s.subscriptions {
+		switch {
+		case sub.fixed || !env.Overlaps(st, sub.pattern):
+		case !s.knowsReplicas():
+			s.finish(sub.corr)
+			s.refuseRequest(sub.corr, errIncomplete(st))
+		case !told:
+			told = true
+			s.topology(0, s.server.Catalog.State(), []*cluster.Stream{st})
+		}
+	}
+}
+
+// follow has the subscriptions of this loop read partitions that have started.
+func (l *Loop) follow(started []*replica.Partition) {
+	streams := make(map[uint64][]*replica.Partition)
+	for _, p := range started {
+		id := p.Stream().ID
+		streams[id] = append(streams[id], p)
+	}
+	for s := range l.sessions {
+		for _, parts := range streams {
+			s.contained(func(s *session) { s.follow(parts) })
+		}
+	}
+}
+
+// follow has the session's subscriptions read partitions of one stream that have started.
+func (s *session) follow(parts []*replica.Partition) {
+	for sub := range s.subscriptions {
+		st := parts[0].Stream()
+		if !env.Overlaps(st, sub.pattern) {
+			continue
+		}
+		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions take over a change together.
+		filter := filterFor(sub.pattern, st, parts[0].Upcoming.Load())
+		for _, p := range parts {
+			key := replica.Key{Stream: st.ID, Number: p.Number}
+			if _, left := sub.resumeAt[key]; sub.fixed && !left || p.Joining.Load() {
+				continue
+			}
+			if _, ok := sub.cursors[key]; !ok {
+				if err := s.roomForCursors(sub.pattern, 1); err != nil {
+					s.refuse(sub.corr, err) // the subscription goes on with the partitions that it has
+					break
+				}
+				sub.attach(key, p, filter, sub.startIn(key, p))
+			}
+		}
+	}
+}
+
+// startIn returns where the subscription begins in a partition that has started. If the stream was deleted meanwhile, that is where the
+// subscription stood.
+func (sub *subscription) startIn(key replica.Key, p *replica.Partition) wire.Start {
+	start, ok := sub.resumeAt[key]
+	if !ok {
+		return wire.Start{From: wire.FromFirst}
+	}
+	delete(sub.resumeAt, key)
+	sub.session.remembered--
+	if start.From == wire.FromOffset {
+		start.Value = min(start.Value, p.High())
+	}
+	return start
+}
+
+// remember notes where the subscription goes on in a partition that does not exist at present.
+func (sub *subscription) remember(key replica.Key, start wire.Start) {
+	if _, known := sub.resumeAt[key]; !known {
+		if sub.session.remembered >= maxRemembered {
+			return
+		}
+		sub.session.remembered++
+	}
+	if sub.resumeAt == nil {
+		sub.resumeAt = make(map[replica.Key]wire.Start)
+	}
+	sub.resumeAt[key] = start
+}
+
+// purged forgets a stream that cannot be undeleted.
+func (s *session) purged(stream uint64) {
+	if s.remembered == 0 {
+		return
+	}
+	for sub := range s.subscriptions {
+		for key := range sub.resumeAt {
+			if key.Stream == stream {
+				delete(sub.resumeAt, key)
+				s.remembered--
+			}
+		}
+	}
+}
+
+// forget ends the cursors in partitions that are closing, and tells the client of each stream once. The subscription goes on with the other
+// partitions.
+func (sub *subscription) forget(gone map[*replica.Partition]bool) {
+	told := make(map[uint64]bool)
+	for key, c := range sub.cursors {
+		if !gone[c.part] {
+			continue
+		}
+		sub.remember(key, c.resumeStart())
+		sub.detach(key, c)
+		if !told[key.Stream] {
+			told[key.Stream] = true
+			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.Stream().Name, "was deleted; the subscription goes on with the other streams that its filter meets"))
+		}
+	}
+	sub.tidy()
+}
+
+// forget ends the cursors in partitions that are closing. Producers let go of the partitions, and their next batch is refused.
+func (s *session) forget(gone map[*replica.Partition]bool) {
+	s.sendOn(gone)
+	for corr, conv := range s.conversations {
+		switch conv := conv.(type) {
+		case *subscription:
+			conv.forget(gone)
+		case *consumption:
+			if gone[conv.part] {
+				conv.fail(s.server.replicas.GoneError(conv.part))
+			}
+		case *fetch:
+			if gone[conv.cursor.part] {
+				s.finish(corr)
+				s.refuseRequest(corr, s.server.replicas.GoneError(conv.cursor.part))
+			}
+		case *producer:
+			if gone[conv.Partition()] {
+				conv.Release()
+			}
+		}
+	}
+}
+
+// narrow gives a filter to cursors that have none, if the stream is about to capture subjects that their subscription does not match.
+func (s *session) narrow(parts []*replica.Partition, st *cluster.Stream) {
+	s.recheckFetches(parts, st)
+	for sub := range s.subscriptions {
+		if len(sub.cursors) == 0 || env.Covers(st, sub.pattern) || !env.Overlaps(parts[0].Stream(), sub.pattern) {
+			continue // it reads none of the partitions, or may see all their records
+		}
+		for _, p := range parts {
+			key := replica.Key{Stream: st.ID, Number: p.Number}
+			c := sub.cursors[key]
+			if c == nil || c.filter != "" {
+				continue
+			}
+			// A reader goroutine may be using the cursor, so another cursor goes on from the same place.
+			place := c.resumeStart()
+			sub.detach(key, c)
+			sub.attach(key, p, sub.pattern, place)
+		}
+		sub.tidy()
+	}
+}
+
+// subscribeAgain has a client that subscribes to the stream of a new replica subscribe again, because it read the partition from another node
+// until now. Only the client knows where it stands there.
+func (s *session) subscribeAgain(p *replica.Partition) {
+	st := p.Stream()
+	for sub := range s.subscriptions {
+		if _, reads := sub.cursors[replica.Key{Stream: st.ID, Number: p.Number}]; !reads && !sub.fixed && env.Overlaps(st, sub.pattern) {
+			s.finish(sub.corr)
+			s.refuseRequest(sub.corr, p.NotLeader())
+		}
+	}
+}
+
+// sendOn ends the conversations of a session that read partitions which have moved to other nodes. The client subscribes again, where it
+// stands, and first learns where they are now.
+func (s *session) sendOn(gone map[*replica.Partition]bool) {
+	told := make(map[uint64]bool)
+	for sub := range s.subscriptions {
+		var moved *replica.Partition
+		for _, c := range sub.cursors {
+			if gone[c.part] && c.part.Moved.Load() {
+				moved = c.part
+				break
+			}
+		}
+		if moved == nil {
+			continue
+		}
+		state := s.server.Catalog.State()
+		if st := state.Streams[moved.Stream().ID]; st != nil && s.knowsReplicas() && !told[st.ID] {
+			told[st.ID] = true
+			s.topology(0, state, []*cluster.Stream{st})
+		}
+		s.finish(sub.corr)
+		s.refuseRequest(sub.corr, s.server.replicas.GoneError(moved))
+	}
+}
+
+// publishesTo reports whether the client has a producer in the stream.
+func (s *session) publishesTo(stream uint64) bool {
+	for _, conv := range s.conversations {
+		if p, ok := conv.(*producer); ok && p.Partition().Stream().ID == stream {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,155 @@
+package native
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// metering is what a session knows of its client's quotas.
+//
+// gnet reads whatever a client sends, and the client's pings and acks must not wait. So a batch that is above the rate waits in a queue of the
+// session. If too much waits, the node refuses batches, and the client sends them again after the others have their answers.
+type metering struct {
+	meter      *quota.Meter // nil for the gateway of NATS, which charges its clients itself
+	disconnect func()       // ends the count of the connection; nil for a gateway
+	slowed     []slowed     // oldest first
+	told       wire.Rates   // in the last RATES
+}
+
+// slowed is a PUBLISH that waits for the rate of a quota.
+type slowed struct {
+	producer *producer
+	frame    wire.Frame
+	left     func() // gives its room back
+}
+
+// errSlowDown refuses a batch that has no room to wait.
+var errSlowDown = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+	Message: "this client publishes faster than its quota allows, and many batches wait: send this one again later; `tidewire quota ls` shows the quota"}
+
+// knowsRates reports whether the client takes RATES and pieces of batches, and can have a quota.
+func (s *session) knowsRates() bool { return s.meter != nil && s.features&wire.FeatureRates != 0 }
+
+// tellRates tells the client how fast it may publish, if that has changed or if this is the first time.
+func (s *session) tellRates(first bool) {
+	if r := s.meter.Rates(quota.Store); (first || r != s.told) && s.knowsRates() {
+		s.told, s.out = r, r.AppendTo(s.output(), 0)
+	}
+}
+
+// slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now.
+func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
+	if len(s.slowed) == 0 && s.meter.Delay(quota.Store) == 0 {
+		return false
+	}
+	size := int64(len(f.Body))
+	err := p.takes(size)
+	var left func()
+	if err == nil {
+		// After a refusal, later batches of the producer would overtake the refused one.
+		if p.overrun = p.overrun && p.waiting > 0; !p.overrun {
+			left = s.roomToWait(size)
+			p.overrun = left == nil
+		}
+		if p.overrun {
+			err = errSlowDown
+		}
+	}
+	if err != nil {
+		p.refuseBatch(b, size, err)
+		return true
+	}
+	f.Body = bytes.Clone(f.Body)
+	s.inFlight += size
+	p.waiting++
+	if s.slowed = append(s.slowed, slowed{p, f, left}); len(s.slowed) == 1 {
+		s.serveSlowedAfter(s.meter.Delay(quota.Store))
+	}
+	return true
+}
+
+// roomToWait counts a batch that waits, in the client's quotas and in the node's memory, until the caller calls left. left is nil if there is no room.
+func (s *session) roomToWait(size int64) (left func()) {
+	memory := s.server.Memory.Transit.Open()
+	if !memory.TakeSpare(size) {
+		return nil
+	}
+	end, kept := s.meter.Keep(size, min(s.server.Config().InFlightBytes/2, s.server.Memory.Transit.Limit()/16))
+	if !kept {
+		memory.Close()
+		return nil
+	}
+	return func() {
+		end()
+		memory.Close()
+	}
+}
+
+func (s *session) serveSlowedAfter(delay time.Duration) {
+	time.AfterFunc(delay, func() { s.loop.post(func() { s.contained((*session).serveSlowed) }) })
+}
+
+// serveSlowed serves the batches that wait, as far as the rate allows. It drops those of a connection or a producer that has ended.
+func (s *session) serveSlowed() {
+	for len(s.slowed) > 0 {
+		w := s.slowed[0]
+		p := w.producer
+		open := s.state < stateClosing && s.conversations[p.corr] == conversation(p)
+		if open && s.state != stateDraining {
+			if delay := s.meter.Delay(quota.Store); delay > 0 || s.loop.over() {
+				s.serveSlowedAfter(delay)
+				return
+			}
+		}
+		s.slowed[0] = slowed{}
+		s.slowed = s.slowed[1:]
+		w.left()
+		s.inFlight -= int64(len(w.frame.Body))
+		p.waiting--
+		if open {
+			b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
+			var refusal error
+			if s.state == stateDraining {
+				refusal = env.ErrDraining
+			}
+			p.store(&b, conditions, int64(len(w.frame.Body)), refusal)
+			if p.closing && p.waiting == 0 {
+				p.finish()
+			}
+		}
+	}
+	s.slowed = nil
+}
+
+// countRead counts records that the node sends to the client.
+func (s *session) countRead(records, bytes int) {
+	s.client.Read(records, bytes)
+	if records > 0 {
+		s.meter.Charge(quota.Read, records, bytes)
+	}
+}
+
+// fetchLater serves a FETCH when the client is below its rates again.
+func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
+	return s.later(corr, func(ctx context.Context) error { return s.meter.Await(ctx, quota.Read, nil) }, func() {
+		if err := s.fetch(corr, &q); err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// converseCounted is converse for a conversation that counts as a subscription in the client's quotas, until it calls uncount.
+func (s *session) converseCounted(corr uint32, c conversation, uncount *func()) (err error) {
+	if *uncount, err = s.meter.Open(auth.Subscriptions); err == nil {
+		if err = s.converse(corr, c); err != nil {
+			(*uncount)()
+		}
+	}
+	return err
+}

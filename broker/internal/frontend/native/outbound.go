@@ -1,0 +1,143 @@
+package native
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+)
+
+// outbound is what a session knows of the bytes that go to its client.
+type outbound struct {
+	out       []byte // not yet given to gnet
+	touched   bool   // the session stands in loop.touched: flush will be called
+	final     int    // bytes of out up to the end of the error that ends the connection
+	accounted int64  // bytes of this session in Env.Outbound
+	fast      bool   // the client takes what is sent, so the kernel may buffer more for it
+}
+
+// output is the session's output, to append to.
+func (s *session) output() []byte {
+	if s.out == nil {
+		s.out = s.loop.buffer()
+	}
+	s.touch()
+	return s.out
+}
+
+func (s *session) write(b []byte) { s.out = append(s.output(), b...) }
+
+func (s *session) touch() {
+	if !s.touched {
+		s.touched = true
+		s.loop.touched = append(s.loop.touched, s)
+	}
+}
+
+// flushAcks writes the ranges of acks that producers have gathered.
+func (s *session) flushAcks() {
+	for i, p := range s.gathered {
+		p.flushAck()
+		s.gathered[i] = nil
+	}
+	s.gathered = s.gathered[:0]
+}
+
+// flush writes the output with one write. gnet keeps what the client does not take.
+func (s *session) flush() {
+	if s.state == stateClosed {
+		return
+	}
+	s.endIfRevoked()
+	s.flushAcks()
+	s.touched = false // flushAcks touches
+	if s.state >= stateClosing {
+		// Later answers are dropped: after a write to a client that has closed, TCP would discard the error that the client has yet to read.
+		s.out, s.final = s.out[:s.final], 0
+	}
+	if out := s.out; len(out) > 0 {
+		s.out = nil
+		n, err := s.conn.Write(out) // may close the session before it returns
+		s.progress.written += int64(n)
+		s.loop.release(out)
+		if err != nil || s.state == stateClosed {
+			return
+		}
+		s.account()
+		if !s.fast && s.ahead() == readAhead {
+			s.fast = true
+			sys.LiftKernelLimit(s.conn.Fd())
+		}
+		if s.leavesMuch() {
+			s.drop(env.ClosedUnsent, "connection closed: the client does not read its answers")
+			return
+		}
+	}
+	if s.state == stateClosing {
+		s.discard()
+		s.shut()
+	}
+}
+
+// closeAfterOutput has the connection end when the client has what is in the output now.
+func (s *session) closeAfterOutput() {
+	s.state, s.final = stateClosing, len(s.out)
+	s.touch()
+}
+
+// shut ends the node's direction once everything is sent, and leaves closing to the client or to checkDeadlines, which also calls it again.
+// If the node closed while the client's bytes still arrive, the connection would be reset, and the client could not read the error.
+func (s *session) shut() {
+	if s.state != stateClosing || s.unsent() > 0 {
+		return
+	}
+	if s.secured != nil {
+		s.secured.endWriting()
+		if s.state == stateClosed || s.unsent() > 0 {
+			return
+		}
+	}
+	s.state = stateShut
+	s.heard = time.Now()
+	if c, ok := s.conn.(interface{ CloseWrite() error }); ok { // a simulated socket has no descriptor
+		_ = c.CloseWrite()
+		return
+	}
+	sys.ShutdownWrite(s.conn.Fd())
+}
+
+// lingering is how long a client may take to close after the node's direction has ended.
+const lingering = 2 * time.Second
+
+// unsent is how many bytes gnet keeps that the client has not taken.
+func (s *session) unsent() int { return s.conn.OutboundBuffered() }
+
+// backlog is the bytes of answers that the client has not taken.
+func (s *session) backlog() int { return len(s.out) + s.unsent() }
+
+// leavesMuch reports whether the client has left more than it may.
+func (s *session) leavesMuch() bool {
+	return int64(s.unsent()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
+}
+
+// account brings the node's count of unsent bytes up to date with this session's.
+func (s *session) account() {
+	if s.state == stateClosed {
+		return
+	}
+	s.charge(int64(s.backlog()) + s.held)
+}
+
+// charge has Env.Outbound count so many bytes for this session.
+func (s *session) charge(now int64) {
+	switch {
+	case now == s.accounted:
+		return
+	case now == 0:
+		delete(s.loop.unsent, s)
+	case s.accounted == 0:
+		s.loop.unsent[s] = struct{}{}
+	}
+	s.server.Outbound.Add(now - s.accounted)
+	s.accounted = now
+}

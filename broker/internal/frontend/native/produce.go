@@ -1,0 +1,284 @@
+package native
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// producer is a Corr that OPEN bound to a partition. Only its session's loop touches it.
+type producer struct {
+	session *session
+	corr    uint32
+	*engine.Producer
+
+	closing bool // CLOSE came: OK follows the last answer
+	waiting int  // batches not yet answered
+	overrun bool // a batch had no room to wait for the rate of a quota
+	ack     wire.Ack
+	gather  bool // ack holds a range that is not written yet
+
+	distance time.Duration // in the last DISTANCE
+}
+
+// publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
+type publication struct {
+	engine.Batch
+	producer *producer
+	bytes    int64
+	span     *telemetry.Span // nil: not traced
+}
+
+// contained calls done. A panic in it ends the producer's session, and no other.
+func (p *producer) contained(pub *publication) {
+	defer p.session.contain()
+	p.done(pub)
+}
+
+// done answers the batch. It runs on the loop. Ranges that continue each other are gathered in one ACK. It is written when the round ends,
+// or when the next range does not continue it.
+func (p *producer) done(pub *publication) {
+	s := p.session
+	s.inFlight -= pub.bytes
+	p.waiting--
+	p.count(pub)
+	if pub.Err != nil {
+		s.meter.Charge(quota.Store, -int(pub.Count), -int(pub.bytes))
+	}
+	if s.state != stateClosed && s.conversations[p.corr] == conversation(p) {
+		if pub.Err != nil {
+			p.flushAck()
+			p.refuse(pub.Sequence, pub.Err)
+		} else {
+			p.acked(pub)
+		}
+	}
+	*pub = publication{}
+	s.server.publications.Put(pub)
+	if p.closing && p.waiting == 0 {
+		p.finish()
+	}
+}
+
+// count adds the batch to the metrics, and ends its span.
+func (p *producer) count(pub *publication) {
+	code := wire.Code(0)
+	if pub.Err == nil {
+		p.session.loop.count.Acknowledged(pub.Count, pub.bytes)
+	} else {
+		code = p.session.server.CodeOf(pub.Err)
+		p.session.loop.count.RefusedBatch(code, pub.bytes)
+	}
+	pub.span.Published(code, uint64(pub.Offset))
+}
+
+func (p *producer) acked(pub *publication) {
+	p.session.hadAck = true
+	a := &p.ack
+	if p.gather && a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset) &&
+		a.Epoch == uint64(pub.Term) && a.Quorum == pub.Quorum && a.Voters == pub.Voters {
+		a.Count += uint64(pub.Count)
+		return
+	}
+	p.flushAck()
+	*a = wire.Ack{Quorum: pub.Quorum, Voters: pub.Voters, Sequence: pub.Sequence, Count: uint64(pub.Count),
+		Offset: uint64(pub.Offset), Epoch: uint64(pub.Term)}
+	p.gather = true
+	p.session.gathered = append(p.session.gathered, p)
+	p.session.touch()
+}
+
+// flushAck writes the gathered ACK, if there is one.
+func (p *producer) flushAck() {
+	if p.gather {
+		p.gather = false
+		p.tellDistance()
+		p.session.out = p.ack.AppendTo(p.session.output(), p.corr)
+	}
+}
+
+// refuse answers the batch that begins at sequence with an error. The producer stays open.
+func (p *producer) refuse(sequence uint64, err error) {
+	if answer, are := engine.Duplicates(err); are {
+		answer.Sequence = sequence
+		p.session.out = answer.AppendTo(p.session.output(), p.corr)
+		return
+	}
+	we := *p.session.wireError(err)
+	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
+		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
+	}
+	we.Bits |= wire.ErrorOneBatch
+	we.Sequence = sequence
+	p.session.out = we.AppendTo(p.session.output(), p.corr)
+}
+
+// end implements conversation.
+func (p *producer) end() {
+	p.session.loop.count.Producers.Add(-1)
+	if p.session.last == p {
+		p.session.last = nil
+	}
+}
+
+// close serves CLOSE. OK follows the answers to the batches in flight.
+func (p *producer) close() {
+	p.closing = true
+	if p.waiting == 0 {
+		p.finish()
+	}
+}
+
+func (p *producer) finish() {
+	s := p.session
+	if s.conversations[p.corr] != conversation(p) {
+		return
+	}
+	p.flushAck()
+	s.finish(p.corr)
+	s.out = wire.AppendEmpty(s.output(), wire.OpOK, p.corr)
+}
+
+// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is answered on the producer.
+func (s *session) publish(f wire.Frame) error {
+	p := s.last
+	if p == nil || s.lastCorr != f.Corr {
+		var ok bool
+		if p, ok = s.conversations[f.Corr].(*producer); !ok {
+			// The connection goes on: a client may send batches before it has read that its OPEN was refused.
+			s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
+				Message: fmt.Sprintf("PUBLISH on Corr %d: no producer is open there", f.Corr)})
+			return nil
+		}
+		s.last, s.lastCorr = p, f.Corr
+	}
+	b, conditions, err := parsePublish(f)
+	if err != nil {
+		return err
+	}
+	s.client.Published(int(b.Count), len(f.Body))
+	s.tellRates(false)
+	if size := int64(len(f.Body)); !s.slowDown(p, f, &b) {
+		p.store(&b, conditions, size, p.takes(size))
+	}
+	return nil
+}
+
+// refuseBatch answers a batch that does not get to the log.
+func (p *producer) refuseBatch(b *wire.Batch, size int64, err error) {
+	s := p.session
+	s.costly = true
+	s.loop.count.RefusedBatch(s.server.CodeOf(err), size)
+	p.flushAck() // the answers keep the order of the sequences
+	p.refuse(b.Sequence, err)
+}
+
+// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine.
+func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, refusal error) {
+	s := p.session
+	pub := s.server.publications.Get().(*publication)
+	if refusal == nil {
+		refusal = p.admit(b, conditions, &pub.Batch)
+	}
+	if refusal != nil {
+		*pub = publication{}
+		s.server.publications.Put(pub)
+		p.refuseBatch(b, size, refusal)
+		return
+	}
+	s.meter.Charge(quota.Store, int(b.Count), int(size))
+	s.costly = b.Compressed() || b.Mixed() || conditions != nil
+	pub.Owner, pub.producer, pub.bytes = pub, p, size
+	if s.server.Tracer.Sample() {
+		pub.span = s.server.Tracer.Publish(p.Partition().Stream().Name, p.Partition().Number, b.Count, len(b.Bytes))
+		pub.Times = &pub.span.Times
+	}
+	s.inFlight += pub.bytes
+	p.waiting++
+	s.loop.shared = true
+	err := p.Append(&pub.Batch, b.Bytes)
+	s.loop.shared = false
+	if err != nil {
+		pub.Err = err
+		p.done(pub)
+		return
+	}
+	s.loop.enqueued(p.Partition())
+}
+
+// parsePublish decodes a PUBLISH. A batch of version 0 has no conditions.
+func parsePublish(f wire.Frame) (wire.Batch, *wire.Conditions, error) {
+	if f.Version == 0 {
+		b, err := wire.ParsePublish(f.Body)
+		return b, nil, err
+	}
+	b, conditions, err := wire.ParseConditional(f.Body, f.Version)
+	return b, &conditions, err
+}
+
+// takes returns an error unless the connection takes one more batch.
+func (p *producer) takes(size int64) error {
+	s := p.session
+	switch {
+	case p.closing:
+		return &wire.Error{Code: wire.CodeState, Message: "PUBLISH after CLOSE"}
+	case s.state == stateDraining:
+		return env.ErrDraining
+
+	case p.waiting >= wire.MaxInFlightBatches:
+		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: wire.MaxInFlightBatches,
+			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting, wire.MaxInFlightBatches)}
+	case s.inFlight+size > s.inFlightLimit():
+		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
+			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK", s.inFlight, s.inFlightLimit())}
+	}
+	return nil
+}
+
+// admit has the engine decide whether the batch may be stored.
+func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, into *engine.Batch) error {
+	s := p.session
+	if err := s.meter.MayStore(); err != nil {
+		return err
+	}
+	return p.Admit(&s.loop.workspace, b, conditions, into)
+}
+
+// open serves OPEN.
+func (s *session) open(corr uint32, o *wire.Open) error {
+	opened, err := s.caller.Open(o)
+	if err != nil {
+		return err
+	}
+	opened.StreamIDs = s.forNATS
+	p := &producer{session: s, corr: corr, Producer: opened}
+	if !o.Idempotent || o.Producer != 0 {
+		return s.opened(p)
+	}
+	return s.later(corr, p.Mint, func() {
+		if err := s.opened(p); err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// opened answers OPEN.
+func (s *session) opened(p *producer) error {
+	if part := p.Partition(); part.Gone.Load() { // since a moment ago, and session.forget has not seen this producer
+		return s.server.replicas.GoneError(part)
+	}
+	if err := s.converse(p.corr, p); err != nil {
+		return err
+	}
+	s.loop.count.Producers.Add(1)
+	s.client.Note(roster.Use{Kind: roster.Publish, Stream: p.Partition().Stream().Name})
+	a := p.Opened()
+	s.out = a.AppendTo(s.output(), p.corr)
+	return nil
+}

@@ -1,0 +1,554 @@
+package native
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"github.com/panjf2000/gnet/v2"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/sniff"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// state is the state of a connection; docs/protocol.md has the table up to stateDraining. A session only moves forward.
+type state uint8
+
+const (
+	stateSniff    state = iota // its first bytes decide what it is
+	stateHello                 // the magic was there; HELLO must come
+	stateReady                 // WELCOME was sent
+	stateDraining              // GOAWAY was sent: no new requests
+	stateClosing               // an error ends the connection: the node serves nothing more, and sends only its output
+	stateShut                  // the output is sent and the node's direction has ended: the client has to close
+	stateClosed
+)
+
+// conversation is what the client has opened under a Corr: a *producer, a *subscription, a *fetch or a *request.
+type conversation interface {
+	// end releases what the conversation holds. It runs on the loop. The session forgets the Corr itself.
+	end()
+}
+
+// session is one client connection. Only its loop touches it.
+type session struct {
+	server        *Server
+	loop          *Loop
+	conn          gnet.Conn
+	secured       *secured // the same as conn; nil without TLS
+	log           *zap.Logger
+	state         state
+	since         time.Time // when the client connected
+	heard         time.Time // when the client last sent something
+	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
+
+	identity   auth.Identity  // does not change after WELCOME
+	gateway    bool           // the client is a gateway in a node
+	side       env.Side       // never changes; a gateway is inside
+	forNATS    bool           // it is the gateway for clients of NATS
+	proving    bool           // the node asks the others whether they know the client's token
+	caller     *engine.Caller // the engine as this client; nil before WELCOME
+	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
+	checked    *access.Rules  // the rules by which open conversations were last checked
+	validBy    *access.Rules  // the rules by which the identity was last checked
+	frameLimit int            // the largest Length that the client takes
+	features   wire.Features  // those that both sides have
+	promised   promise
+	wire       bool // counted as a connection of the wire protocol
+	welcomed   bool // counted as a session
+
+	conversations map[uint32]conversation
+	requests      int   // conversations that are requests
+	stateBytes    int64 // counted in Env.Memory for this session
+	describing    bool  // a long TOPOLOGY is being made for this client
+
+	last     *producer // the producer of the last PUBLISH, found without the map
+	lastCorr uint32
+	gathered []*producer // have an ACK to write
+	inFlight int64       // bytes of batches that are not answered
+
+	inbound
+	outbound
+	reading
+	metering
+	progress progress
+}
+
+func newSession(l *Loop, c gnet.Conn) *session {
+	now := time.Now()
+	s := &session{server: l.server, loop: l, conn: c, whileStopping: l.server.Draining.Load(), since: now, heard: now, frameLimit: wire.DefaultFrameLimit}
+	s.need = 1
+	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok { // nil after the connection closes, so it is stored here
+		s.identity.Remote = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+	}
+	s.identity.Method = "none"
+	s.log = l.server.Log.WithLazy(zap.Stringer("client", s.identity.Remote))
+	l.sessions[s] = struct{}{}
+	l.sweepLater()
+	return s
+}
+
+// sniff finds out which protocol the client speaks. Connections that speak another one than Tidewire's leave the loop.
+func (s *session) sniff(b []byte) (int, error) {
+	switch sniff.Of(b) {
+	case sniff.Undecided:
+		return 0, wire.ErrShort
+	case sniff.Wire:
+		s.state = stateHello
+		s.wire = true
+		s.loop.count.Wire.Add(1)
+		return len(wire.Magic), nil
+	case sniff.HTTP1:
+		s.handOver(s.server.port.HTTP1)
+	case sniff.HTTP2:
+		s.handOver(s.server.port.HTTP2)
+	case sniff.Kafka:
+		if s.server.port.ServesKafka(s.identity.Remote) {
+			s.handOver(s.server.port.Kafka)
+			break
+		}
+		s.loop.count.Foreign.Add(1)
+		s.closeAfterOutput()
+	default:
+		s.foreign(b)
+	}
+	return len(b), nil
+}
+
+// hello serves HELLO, the only frame before WELCOME.
+func (s *session) hello(f wire.Frame) error {
+	if f.Op != wire.OpHello {
+		return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("%s came before HELLO: HELLO must be the first frame", f.Op)}
+	}
+	var h wire.Hello
+	if err := h.Decode(f.Body); err != nil {
+		return err
+	}
+	srv := s.server
+	switch {
+	case s.proving:
+		return &wire.Error{Code: wire.CodeState, Message: "HELLO came twice: wait for WELCOME"}
+	case f.Corr != 0:
+		return &wire.Error{Code: wire.CodeState, Message: "HELLO must have Corr 0, which is the connection itself"}
+	case h.MinVersion > wire.Version:
+		return &wire.Error{Code: wire.CodeUnsupported, Value: wire.Version,
+			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d", h.MinVersion, h.MaxVersion, wire.Version)}
+	case h.Cluster != [16]byte{} && h.Cluster != srv.Identity.Cluster:
+		return &wire.Error{Code: wire.CodeWrongCluster, Message: fmt.Sprintf("this is cluster %x, not %x", srv.Identity.Cluster, h.Cluster)}
+	case h.Role == wire.RolePeer:
+		return s.peer(&h)
+	}
+	err := s.authenticate(&h)
+	if err == access.ErrToken && srv.Clustered {
+		return s.authenticateLater(h)
+	}
+	if err != nil {
+		return s.unknown(err)
+	}
+	return s.welcome(&h)
+}
+
+// authenticate finds out who the client is. A certificate or a gateway has said it before HELLO.
+func (s *session) authenticate(h *wire.Hello) error {
+	switch h.Mechanism {
+	case wire.MechanismToken:
+		return s.server.guard.Identify(&s.identity, string(h.Credentials))
+	case "":
+		if s.server.Certs != nil {
+			return s.server.guard.Accepts(&s.identity)
+		}
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("this node does not know the authentication mechanism %q", h.Mechanism)}
+}
+
+// authenticateLater asks the other nodes whether they know the client's token: one may have made it a moment ago. HandshakeTimeout bounds
+// the wait.
+func (s *session) authenticateLater(h wire.Hello) error {
+	h.Credentials = bytes.Clone(h.Credentials)
+	s.proving = true
+	taken := s.server.Requests.Go(func() {
+		ctx, cancel := context.WithTimeout(s.server.Ctx, s.server.Config().HandshakeTimeout/2)
+		defer cancel()
+		err := s.server.Catalog.Confirm(ctx)
+		s.loop.post(func() {
+			defer s.contain()
+			if s.state != stateHello {
+				return
+			}
+			s.proving = false
+			if err != nil {
+				s.fatal(access.ErrUnchecked)
+			} else if err := s.authenticate(&h); err != nil {
+				s.fatal(s.unknown(err))
+			} else if err := s.welcome(&h); err != nil {
+				s.fatal(err)
+			}
+		})
+	})
+	if !taken {
+		return env.ErrDraining
+	}
+	return nil
+}
+
+// unknown notes that the node does not accept who the client says it is.
+func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
+
+// welcome answers HELLO.
+func (s *session) welcome(h *wire.Hello) (err error) {
+	srv := s.server
+	s.caller, s.checked = srv.engine.As(s.identity), srv.guard.Rules()
+	if s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" "); !s.forNATS {
+		s.meter = s.caller.Meter()
+	}
+	if !s.gateway {
+		if s.disconnect, err = s.meter.Open(auth.Connections); err != nil {
+			return err
+		}
+	}
+	s.frameLimit = int(h.FrameLimit)
+	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
+		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
+		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks)
+	s.conversations = make(map[uint32]conversation)
+	w := wire.Welcome{
+		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
+		FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
+		InFlightBytes: uint64(srv.Config().InFlightBytes), CreditLimit: uint64(srv.Config().Credit), Idle: srv.Config().IdleTimeout,
+		Server: "tidewire/" + srv.Built,
+	}
+	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
+	s.out = w.AppendTo(s.output(), 0)
+	s.tellRates(true)
+	s.state = stateReady
+	s.welcomed = true
+	if !s.gateway {
+		s.client = srv.Clients.Add(roster.Native, s.identity, h.Client, func() {
+			s.loop.post(func() { s.contained(func(s *session) { s.fatal(roster.Disconnected) }) })
+		})
+	}
+	s.loop.count.Sessions.Add(1)
+	s.log.Debug("client connected", zap.String("software", h.Client))
+	switch {
+	case srv.Draining.Load():
+		s.goaway()
+	case srv.Stalled.Load():
+		s.sendAway(stallDrain, stallReason)
+	}
+	return nil
+}
+
+// knowsReplicas reports whether the client can read partitions from other nodes if this node has no replica of them.
+func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas != 0 }
+
+// knowsVersion reports whether the client may send this frame with a Version above 0.
+func (s *session) knowsVersion(f wire.Frame) bool {
+	if f.Version != 1 {
+		needs := map[wire.Op]wire.Features{wire.OpFetch: wire.FeatureLatest, wire.OpPublish: wire.FeatureKeys, wire.OpCredit: wire.FeatureDemand}[f.Op]
+		if f.Op == wire.OpFetch && f.Version > 2 {
+			return s.features&map[uint8]wire.Features{3: wire.FeatureNewest, 4: wire.FeatureHistory}[f.Version] != 0
+		}
+		return f.Version == 2 && s.features&needs != 0
+	}
+	switch f.Op {
+	case wire.OpMetadata:
+		return s.features&wire.FeatureWatch != 0
+	case wire.OpSub:
+		return s.knowsReplicas()
+	case wire.OpConsume:
+		return s.features&wire.FeatureSettings != 0
+	case wire.OpConsumed, wire.OpCredit:
+		return s.knowsConsumers()
+	case wire.OpCreate:
+		return s.features&wire.FeatureLatest != 0
+	case wire.OpPublish:
+		return s.features&wire.FeatureConditions != 0
+	case wire.OpFetch:
+		return s.features&wire.FeatureFilteredFetch != 0
+	}
+	return false
+}
+
+// frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
+func (s *session) frame(f wire.Frame) error {
+	if !f.Op.Known() || f.Version != 0 && !s.knowsVersion(f) {
+		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr,
+			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
+		return nil
+	}
+	if !s.knowsConsumers() && (f.Op == wire.OpConsume || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
+		s.misplaced(f.Corr, errNoConsumers)
+		return nil
+	}
+	if f.Flags != 0 {
+		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("%s has flags %#x: a client sets none", f.Op, uint8(f.Flags))}
+	}
+	switch f.Op { // first the frames of the connection itself and of open conversations
+	case wire.OpPublish:
+		return s.publish(f)
+	case wire.OpCredit:
+		return s.creditFrame(f)
+	case wire.OpPing:
+		s.costly = true // a client may send thousands at once
+		var p wire.Ping
+		if err := p.Decode(f.Body); err != nil {
+			return err
+		}
+		s.out = p.AppendTo(s.output(), wire.OpPong, f.Corr)
+		s.tellRates(false)
+		return nil
+	case wire.OpPong:
+		return s.pong(f)
+	case wire.OpClose, wire.OpUnsub:
+		return s.endConversation(f)
+	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume:
+		return s.request(f)
+	case wire.OpConsumed:
+		return s.consumed(f)
+	case wire.OpOwner:
+		return s.ownership(f)
+	}
+	return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("a client must not send %s", f.Op)}
+}
+
+// wireError returns the error that this client gets. Call it once for an error, before encoding it.
+func (s *session) wireError(err error) *wire.Error { return s.server.WireErrorFor(s.side, err) }
+
+// refuse answers with an error.
+func (s *session) refuse(corr uint32, err error) {
+	we := s.wireError(err)
+	s.loop.count.RefusedRequests.Add(we.Code, 1)
+	s.out = we.AppendTo(s.output(), corr)
+}
+
+// misplaced answers a frame that does not fit what is open under its Corr. The error ends the Corr, and the session ends what is open
+// there. The client may then use the number again.
+func (s *session) misplaced(corr uint32, err error) {
+	s.costly = true
+	s.finish(corr)
+	s.refuse(corr, err)
+}
+
+// fatal answers with an error that ends the connection.
+func (s *session) fatal(err error) {
+	if s.state >= stateClosing {
+		return
+	}
+	if s.state == stateSniff && s.conn.InboundBuffered() == 0 && s.server.port.MayBeKafka(nil) {
+		s.closeAfterOutput()
+		return
+	}
+	we := *s.wireError(err)
+	we.Bits |= wire.ErrorEndsConnection
+	s.loop.count.Refused.Add(we.Code, 1)
+	s.log.Info("connection refused", zap.Stringer("code", we.Code), zap.String("reason", we.Message))
+	s.flushAcks()
+	s.out = we.AppendTo(s.output(), 0)
+	s.closeAfterOutput()
+}
+
+// goaway tells the client that the node stops.
+func (s *session) goaway() {
+	s.sendAway(s.server.Config().DrainTimeout, "the node is stopping: it answers what is in flight; connect to another node, or again later")
+}
+
+// sendAway tells the client to connect elsewhere, and how long it has. Fetches that wait for records are answered without any.
+func (s *session) sendAway(within time.Duration, why string) {
+	for _, conv := range s.conversations {
+		if f, ok := conv.(*fetch); ok {
+			f.timeout()
+		}
+	}
+	g := wire.Goaway{Code: wire.CodeShutdown, Drain: within, Message: why}
+	s.out = g.AppendTo(s.output(), 0)
+	s.state = stateDraining
+}
+
+// closed releases everything after gnet has closed the connection.
+func (s *session) closed(err error) {
+	s.state = stateClosed
+	s.out = nil
+	delete(s.loop.sessions, s)
+	s.uncount()
+	s.client.Remove()
+	if s.disconnect != nil {
+		s.disconnect()
+	}
+	s.charge(0)
+	s.server.Inbound.Add(-s.partial)
+	s.leaveReserve()
+	s.endConversations()
+	if err != nil {
+		s.log.Debug("client disconnected", zap.Error(err))
+	}
+}
+
+// endConversations ends what the client had open. That may be tens of thousands of conversations, so other connections have their turns in
+// between. A node that is stopping waits for all of it, so then it is done in one turn.
+func (s *session) endConversations() {
+	defer s.contain()
+	defer func() {
+		if r := recover(); r != nil {
+			s.loop.yield(s.endConversations) // it goes on with the rest
+			panic(r)
+		}
+	}()
+	for corr, c := range s.conversations {
+		if s.loop.over() && !s.server.Draining.Load() {
+			s.loop.yield(s.endConversations)
+			return
+		}
+		delete(s.conversations, corr)
+		c.end()
+	}
+	s.countState()
+}
+
+// converse registers c under corr, unless corr is in use or too many conversations are open.
+func (s *session) converse(corr uint32, c conversation) error {
+	if err := s.free(corr); err != nil {
+		return err
+	}
+	if len(s.conversations) >= s.server.Config().MaxConversations {
+		return &wire.Error{Code: wire.CodeLimit, Bits: wire.ErrorEndsCorr, Value: uint64(s.server.Config().MaxConversations),
+			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations), s.server.Config().MaxConversations)}
+	}
+	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && state.Take(0) != nil {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(state.Limit()),
+			Message: "this node has as many conversations open as its memory allows: end some, or try again later"}
+	}
+	s.conversations[corr] = c
+	s.countState()
+	return nil
+}
+
+// free returns an error if no conversation can begin under corr.
+func (s *session) free(corr uint32) error {
+	if corr == 0 {
+		return &wire.Error{Code: wire.CodeState, Message: "a request needs a Corr of its own, 1 or above"}
+	}
+	if _, taken := s.conversations[corr]; taken {
+		return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("Corr %d is in use: its conversation has not ended", corr)}
+	}
+	return nil
+}
+
+// finish ends the conversation under corr, if there is one.
+func (s *session) finish(corr uint32) {
+	if c, ok := s.conversations[corr]; ok {
+		delete(s.conversations, corr)
+		c.end()
+		s.countState()
+	}
+}
+
+// endConversation serves CLOSE and UNSUBSCRIBE.
+func (s *session) endConversation(f wire.Frame) error {
+	s.costly = true // a subscription may have many cursors
+	if err := wire.DecodeEmpty(f); err != nil {
+		return err
+	}
+	switch c := s.conversations[f.Corr].(type) {
+	case *producer:
+		if f.Op == wire.OpClose {
+			c.close()
+			return nil
+		}
+	case *subscription:
+		if f.Op == wire.OpUnsub {
+			s.finish(f.Corr)
+			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+			return nil
+		}
+	case *consumption:
+		if f.Op == wire.OpUnsub {
+			c.leaving = true
+			s.finish(f.Corr)
+			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+			return nil
+		}
+	case *streamWatch:
+		if f.Op == wire.OpUnsub {
+			s.finish(f.Corr)
+			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+			return nil
+		}
+	case *request:
+		if f.Op == wire.OpUnsub && c.subscribe != nil { // the first OK answers SUBSCRIBE, the second UNSUBSCRIBE
+			s.finish(f.Corr)
+			s.out = wire.AppendEmpty(wire.AppendEmpty(s.output(), wire.OpOK, f.Corr), wire.OpOK, f.Corr)
+			return nil
+		}
+	}
+	s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
+		Message: fmt.Sprintf("%s on Corr %d: no such conversation is open there", f.Op, f.Corr)})
+	return nil
+}
+
+// uncount takes the session out of the gauges.
+func (s *session) uncount() {
+	if s.wire {
+		s.loop.count.Wire.Add(-1)
+	}
+	if s.welcomed {
+		s.loop.count.Sessions.Add(-1)
+	}
+}
+
+// contained calls do. A panic in it ends this session, and no other.
+func (s *session) contained(do func(*session)) {
+	defer s.contain()
+	do(s)
+}
+
+// contain recovers from a panic in serving this connection, so that the process and its other connections go on. It does not recover from a
+// panic in a part that the loops share: see loop.shared.
+func (s *session) contain() {
+	r := recover()
+	if r != nil && s.loop.shared {
+		panic(r) // the others would go on with half-changed data
+	}
+	if r != nil && s.state == stateClosed {
+		s.loop.count.Panics.Add(1)
+		s.log.Error("panic while serving a connection that has closed", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+	} else if r != nil {
+		s.loop.count.Panics.Add(1)
+		s.log.Error("panic while serving a connection: the connection is closed", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+		s.fatal(&wire.Error{Code: wire.CodeInternal, Message: "the node failed on this connection; its log says more"})
+	}
+}
+
+// countState brings the node's count of the memory of conversations up to date with this session's.
+func (s *session) countState() {
+	now := int64(len(s.conversations)*env.ConversationCost + s.cursors*env.CursorCost + s.remembered*env.RememberedCost + s.requests*env.RequestCost)
+	s.server.Memory.State.Add(now - s.stateBytes)
+	s.stateBytes = now
+}
+
+// promise is what WELCOME told a client about its limits. A reload does not lower them.
+type promise struct {
+	inFlight, credit int64 // bytes
+	idle             time.Duration
+}
+
+func (s *session) inFlightLimit() int64 {
+	return max(s.promised.inFlight, s.server.Config().InFlightBytes)
+}
+
+func (s *session) creditLimit() int64 { return max(s.promised.credit, s.server.Config().Credit) }
+
+func (s *session) idleTimeout() time.Duration {
+	return max(s.promised.idle, s.server.Config().IdleTimeout)
+}

@@ -1,0 +1,66 @@
+package native
+
+import (
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// streamWatch is a Corr on which the client learns of the streams that its filter meets, and of those that appear or change later. Only its
+// session's loop touches it.
+type streamWatch struct {
+	session *session
+	corr    uint32
+	filter  string
+}
+
+// watchStreams serves METADATA of version 1.
+func (s *session) watchStreams(corr uint32, m *wire.Metadata) error {
+	if err := wire.ValidFilter(m.Name); err != nil {
+		return err
+	}
+	if err := s.authorize(auth.Read, "", m.Name); err != nil {
+		return err
+	}
+	w := &streamWatch{s, corr, m.Name}
+	if err := s.converse(corr, w); err != nil {
+		return err
+	}
+	s.server.streamWatches.Add(1)
+	var found []*cluster.Stream
+	for _, st := range s.server.Catalog.State().Living() {
+		if env.Overlaps(st, m.Name) {
+			found = append(found, st)
+		}
+	}
+	w.tell(found)
+	return nil
+}
+
+// end implements conversation.
+func (w *streamWatch) end() { w.session.server.streamWatches.Add(-1) }
+
+// tell sends streams. Another goroutine describes them, as there may be thousands.
+func (w *streamWatch) tell(streams []*cluster.Stream) {
+	s := w.session
+	state := s.server.Catalog.State()
+	s.server.Requests.Go(func() {
+		frames := s.appendTopology(nil, w.corr, state, streams, nil)
+		s.loop.post(func() {
+			defer s.contain()
+			if s.state < stateClosing && s.conversations[w.corr] == conversation(w) {
+				s.write(frames)
+			}
+		})
+	})
+}
+
+// announceStream tells the client, if it watches for such streams, that a stream has appeared or changed.
+func (s *session) announceStream(st *cluster.Stream) {
+	for _, conv := range s.conversations {
+		if w, ok := conv.(*streamWatch); ok && env.Overlaps(st, w.filter) {
+			w.tell([]*cluster.Stream{st})
+		}
+	}
+}

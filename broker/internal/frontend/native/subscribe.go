@@ -1,0 +1,433 @@
+package native
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// subscription is a Corr that SUBSCRIBE made. It has a cursor in each partition of each stream that its filter meets. Only its session's
+// loop touches it.
+type subscription struct {
+	session  *session
+	corr     uint32
+	pattern  string
+	fixed    bool   // it reads only the partitions that it named
+	credit   int64  // bytes that may still be pushed; the last frame may exceed them
+	reserved int64  // bytes that reads under way may return
+	uncount  func() // takes it off the client's quotas
+	cursors  map[replica.Key]*cursor
+	waiting  []*cursor                  // cursors that wait for credit, in the order in which they will be fed
+	resumeAt map[replica.Key]wire.Start // where to go on in partitions that do not exist at present: their streams may be undeleted
+}
+
+// subscribe serves SUBSCRIBE.
+func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
+	if err := wire.ValidFilter(q.Filter); err != nil {
+		return err
+	}
+	if q.Consumer != "" {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("consumer %q: consumers are served by CONSUME", q.Consumer)}
+	}
+	if err := s.authorize(auth.Read, "", q.Filter); err != nil {
+		return err
+	}
+	for i, at := range q.Partitions {
+		if i > 0 && at.Stream == q.Partitions[i-1].Stream {
+			continue
+		}
+		if err := s.mayKnow(at.Stream); err != nil {
+			return err
+		}
+	}
+	confirmed := make(map[*replica.Partition]bool)
+	if !s.server.needsLatestCatalog(q) {
+		return s.subscribeConfirmed(corr, q, confirmed)
+	}
+	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
+		if err := s.server.Catalog.Confirm(ctx); !s.server.CutOff() {
+			return err
+		}
+		return nil // the node serves the records that it has, and then ends the subscription
+	})
+}
+
+// needsLatestCatalog reports whether the subscription could begin too early in a partition that this node does not know
+// yet. The node would take it for a later one, and read it from its first record.
+func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
+	if !srv.Clustered || len(q.Partitions) > 0 {
+		return false
+	}
+	streams := srv.Catalog.State().Streams
+	return q.Start.From != wire.FromFirst || slices.ContainsFunc(q.Positions, func(at wire.Position) bool {
+		st := streams[at.Stream]
+		return st == nil || int(at.Partition) >= len(st.Partitions)
+	})
+}
+
+// subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
+// position exists. More replicas can start meanwhile.
+func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
+	closed := s.server.notStarted(q) // before readable, which then has any replica that starts in between
+	all, err := s.server.readable(q)
+	if err != nil {
+		return err
+	}
+	lagging := slices.DeleteFunc(s.server.lagging(q, all), func(p *replica.Partition) bool { return confirmed[p] })
+	if len(closed)+len(lagging) == 0 {
+		return s.subscribeHere(corr, q, all)
+	}
+	for _, p := range lagging {
+		confirmed[p] = true // or the subscription ends
+	}
+	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
+		if err := s.server.startStreams(ctx, closed); err != nil {
+			return err
+		}
+		return s.server.replicas.Confirm(ctx, lagging)
+	})
+}
+
+// subscribeAfter calls wait off the loop, and then subscribeConfirmed.
+func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool, wait func(context.Context) error) error {
+	err := s.later(corr, wait, func() {
+		err := s.authorize(auth.Read, "", q.Filter) // the rules may have changed
+		if err == nil {
+			err = s.subscribeConfirmed(corr, q, confirmed)
+		}
+		if err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+	if err == nil {
+		s.conversations[corr].(*request).subscribe = q
+	}
+	return err
+}
+
+// lagging returns the replicas that may not know a position where the subscription begins, although their partitions have it.
+func (srv *Server) lagging(q *wire.Subscribe, all map[replica.Key]*replica.Partition) (found []*replica.Partition) {
+	if !srv.Clustered {
+		return nil
+	}
+	positions := make(map[replica.Key]wire.Start, len(q.Positions))
+	for _, at := range q.Positions {
+		positions[replica.Key{Stream: at.Stream, Number: at.Partition}] = wire.Start{From: wire.FromOffset, Value: at.Offset}
+	}
+	for key, p := range all {
+		start, given := positions[key]
+		if !given {
+			start = q.Start
+		}
+		if p.Replicated() && p.Lags(start) && env.Overlaps(p.Stream(), q.Filter) {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
+// subscribeHere serves SUBSCRIBE after this node's replicas know every position where it begins.
+func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.Key]*replica.Partition) error {
+	if err := s.grant(q.Credit); err != nil {
+		return err
+	}
+	incomplete := s.server.incompleteStreams(q)
+	if len(incomplete) > 0 && !s.knowsReplicas() {
+		s.spend(int64(q.Credit))
+		return errIncomplete(incomplete[0])
+	}
+	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[replica.Key]*cursor)}
+	if err := s.converseCounted(corr, sub, &sub.uncount); err != nil {
+		s.spend(sub.credit)
+		return err
+	}
+	s.loop.count.Subscriptions.Add(1)
+	s.client.Note(roster.Use{Kind: roster.Subscribe, Subject: q.Filter})
+	type place struct {
+		start  wire.Start
+		filter string
+	}
+	resume := make(map[replica.Key]place) // for the partitions that the filter meets
+	type state struct{ now, upcoming *cluster.Stream }
+	type match struct {
+		meets  bool
+		filter string
+	}
+	seen := make(map[state]match) // one comparison for all partitions: a stream may have thousands of them, and hundreds of subjects
+	for key, p := range all {
+		st := state{p.Stream(), p.Upcoming.Load()}
+		of, known := seen[st]
+		if !known {
+			if of.meets = env.Overlaps(st.now, q.Filter); of.meets {
+				of.filter = filterFor(q.Filter, st.now, st.upcoming)
+			}
+			seen[st] = of
+		}
+		if of.meets {
+			resume[key] = place{q.Start, of.filter}
+		}
+	}
+	if err := s.roomForCursors(q.Filter, len(resume)); err != nil {
+		s.finish(corr)
+		return err
+	}
+	given := make(map[replica.Key]struct{})
+	for _, p := range q.Positions { // there may be hundreds of thousands: remember bounds those that the filter does not meet
+		key, start := replica.Key{Stream: p.Stream, Number: p.Partition}, wire.Start{From: wire.FromOffset, Value: p.Offset}
+		if at, met := resume[key]; met {
+			resume[key], given[key] = place{start, at.filter}, struct{}{}
+		} else { // perhaps the stream is deleted at present
+			sub.remember(key, start)
+		}
+	}
+	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
+		s.finish(corr)
+		return &wire.Error{Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf("filter %q meets %d partitions, and an offset is valid in only one: give a position for each", q.Filter, len(resume))}
+	}
+	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
+	for key, at := range resume {
+		if sub.attach(key, all[key], at.filter, at.start); s.conversations[corr] != conversation(sub) {
+			return nil // the position does not exist, and the client has been told
+		}
+	}
+	if len(incomplete) > 0 {
+		s.topology(0, s.server.Catalog.State(), incomplete)
+	}
+	return nil
+}
+
+// readable returns the partitions that a subscription may read here: those that it names, or all.
+//
+// Errors: those of find, if a named partition is not here.
+func (srv *Server) readable(q *wire.Subscribe) (map[replica.Key]*replica.Partition, error) {
+	if len(q.Partitions) == 0 {
+		return srv.replicas.Partitions.Arrived(), nil
+	}
+	named := make(map[replica.Key]*replica.Partition, len(q.Partitions))
+	for _, at := range q.Partitions {
+		p, err := srv.replicas.Find(at.Stream, at.Partition)
+		if err != nil {
+			return nil, err
+		}
+		named[replica.Key{Stream: at.Stream, Number: at.Partition}] = p
+	}
+	return named, nil
+}
+
+// incompleteStreams returns the streams that a subscription meets and of which this node lacks partitions.
+func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream) {
+	if !srv.Clustered || len(q.Partitions) > 0 {
+		return nil
+	}
+	for _, st := range srv.Catalog.State().Living() {
+		if !srv.replicas.ReadsAll(st) && env.Overlaps(st, q.Filter) {
+			found = append(found, st)
+		}
+	}
+	return found
+}
+
+// errIncomplete is the error for a client that can read only from this node, and would miss records of the stream.
+func errIncomplete(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
+}
+
+// roomForCursors returns an error if the connection would read more partitions than it may.
+func (s *session) roomForCursors(filter string, more int) error {
+	limit := s.server.Config().MaxCursors
+	if s.cursors+more <= limit {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(
+		"filter %q meets %d partitions, and this connection reads %d already, limit %d: use narrower filters, or more connections",
+		filter, more, s.cursors, limit)}
+}
+
+// filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its records. upcoming is
+// what the stream is about to become, or nil. If a stream has several replicas, records with new subjects can arrive before this node
+// learns of the subjects from the catalog.
+func filterFor(pattern string, now, upcoming *cluster.Stream) string {
+	switch {
+	case pattern == ">":
+		return ""
+	case now.Replicas > 1, !env.Covers(now, pattern), upcoming != nil && !env.Covers(upcoming, pattern):
+		return pattern
+	}
+	return ""
+}
+
+// attach begins reading a partition.
+func (sub *subscription) attach(key replica.Key, p *replica.Partition, filter string, start wire.Start) {
+	if _, ok := sub.cursors[key]; ok || sub.session.conversations[sub.corr] != conversation(sub) {
+		return // the subscription may have ended at the partition before
+	}
+	c := &cursor{session: sub.session, part: p, sink: sub, corr: sub.corr, start: start, filter: filter}
+	sub.cursors[key] = c
+	sub.session.cursors++
+	p.Traffic.Subscribed()
+	if err := c.locate(); err != nil {
+		c.fail(err)
+		return
+	}
+	c.feed()
+}
+
+// detach ends reading a partition. Call tidy after the last partition.
+func (sub *subscription) detach(key replica.Key, c *cursor) {
+	delete(sub.cursors, key)
+	sub.session.cursors--
+	c.part.Traffic.Unsubscribed()
+	c.end()
+}
+
+// tidy forgets the cursors that ended while they waited for credit.
+func (sub *subscription) tidy() {
+	sub.waiting = slices.DeleteFunc(sub.waiting, func(c *cursor) bool { return c.state == cursorEnded })
+}
+
+// end implements conversation.
+func (sub *subscription) end() {
+	if sub.credit > 0 {
+		sub.session.spend(sub.credit)
+	}
+	sub.session.loop.count.Subscriptions.Add(-1)
+	sub.uncount()
+	sub.session.remembered -= len(sub.resumeAt)
+	sub.waiting, sub.resumeAt = nil, nil
+	for _, c := range sub.cursors {
+		c.part.Traffic.Unsubscribed()
+		c.end()
+	}
+	sub.session.cursors -= len(sub.cursors)
+	clear(sub.cursors)
+}
+
+// starved implements sink.
+func (sub *subscription) starved(c *cursor) { sub.waiting = append(sub.waiting, c) }
+
+// open implements sink.
+func (sub *subscription) open() bool { return sub.credit > 0 }
+
+// room implements sink.
+func (sub *subscription) room() int { return int(max(sub.credit-sub.reserved, 0)) }
+
+// reserve implements sink.
+func (sub *subscription) reserve(bytes int) { sub.reserved += int64(bytes) }
+
+// release implements sink.
+func (sub *subscription) release(bytes int) { sub.reserved -= int64(bytes) }
+
+// woken implements sink.
+func (sub *subscription) woken() {
+	if sub.credit > 0 {
+		sub.feed()
+	}
+}
+
+// ready implements sink.
+func (sub *subscription) ready(_ *cursor, size int) bool {
+	used := min(int64(size), max(sub.credit, 0))
+	sub.session.spend(used)
+	sub.credit -= int64(size)
+	return true
+}
+
+// caughtUp implements sink.
+func (sub *subscription) caughtUp(*cursor) bool { return true }
+
+// failed implements sink. The client is told of the error. The subscription goes on after the records that cannot be read, unless the
+// client asked for records that never existed.
+func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
+	s := sub.session
+	we := *s.server.WireError(err)
+	if !passed {
+		s.finish(sub.corr)
+		s.refuseRequest(sub.corr, &we)
+		return false
+	}
+	s.out = we.AppendTo(s.output(), sub.corr)
+	return true
+}
+
+// grant counts credit that the client gives.
+func (s *session) grant(bytes uint64) error {
+	if limit := s.creditLimit(); bytes > uint64(limit) || s.credit+int64(bytes) > limit {
+		return &wire.Error{Code: wire.CodeCredit, Value: uint64(limit),
+			Message: fmt.Sprintf("%d bytes of credit on top of %d, limit %d on a connection", bytes, s.credit, limit)}
+	}
+	s.credit += int64(bytes)
+	s.loop.count.Credit.Add(int64(bytes))
+	return nil
+}
+
+// spend takes back credit that was used, or that a subscription had left when it ended.
+func (s *session) spend(bytes int64) {
+	s.credit -= bytes
+	s.loop.count.Credit.Add(-bytes)
+}
+
+// creditFrame serves CREDIT. An error ends the connection.
+func (s *session) creditFrame(f wire.Frame) error {
+	s.costly = true // many cursors may go on
+	var cr wire.Credit
+	if err := cr.DecodeVersion(f.Body, f.Version); err != nil {
+		return err
+	}
+	if r, ok := s.conversations[f.Corr].(*request); ok && r.subscribe != nil { // subscribeHere will grant it
+		r.subscribe.Credit += min(cr.Bytes, math.MaxUint64-r.subscribe.Credit)
+		return nil
+	}
+	if m, ok := s.conversations[f.Corr].(*consumption); ok {
+		return m.more(cr)
+	}
+	sub, ok := s.conversations[f.Corr].(*subscription)
+	if !ok {
+		return nil // it ended while the credit was on its way
+	}
+	// Credit first pays back what was overdrawn. That part does not count as outstanding.
+	owed := uint64(max(-sub.credit, 0))
+	if cr.Bytes > owed {
+		if err := s.grant(cr.Bytes - owed); err != nil {
+			return err
+		}
+	}
+	sub.credit += int64(min(cr.Bytes, 1<<62))
+	if sub.credit > 0 {
+		sub.feed()
+	}
+	return nil
+}
+
+// feed wakes the cursors that wait for credit, in turn, so that no partition starves another.
+func (sub *subscription) feed() {
+	for sub.credit > 0 && len(sub.waiting) > 0 {
+		c := sub.waiting[0]
+		if c.state == cursorStarved && sub.room() == 0 {
+			return // reads under way may take all of it; when they end, woken calls feed
+		}
+		sub.waiting = sub.waiting[1:]
+		if c.state == cursorStarved {
+			c.state = cursorIdle
+			c.feed()
+		}
+	}
+}
+
+// subscriptions yields the open subscriptions of the session.
+func (s *session) subscriptions(yield func(*subscription) bool) {
+	for _, conv := range s.conversations {
+		if sub, ok := conv.(*subscription); ok && !yield(sub) {
+			return
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package native
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// metadata serves METADATA.
+func (s *session) metadata(corr uint32, m *wire.Metadata) error {
+	srv := s.server
+	state := srv.Catalog.State()
+	if waits := int64(s.backlog()); waits > min(readAhead, srv.Config().Backlog()) || waits > env.LargeUnsent/2 && srv.Outbound.Load() > srv.Config().OutboundMemory {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
+			Message: fmt.Sprintf("%d bytes of answers wait for this client: read them before asking for more", waits)}
+	}
+	switch m.Select {
+	case wire.SelectAll:
+		if err := s.authorize(auth.Describe, ""); err != nil {
+			return err
+		}
+		return s.topologyOf(corr, state, false, srv.guard.Sees(&s.identity))
+	case wire.SelectFilter:
+		if err := wire.ValidFilter(m.Name); err != nil {
+			return err
+		}
+		if err := s.authorize(auth.Read, "", m.Name); err != nil {
+			return err
+		}
+		return s.topologyOf(corr, state, true, func(st *cluster.Stream) bool { return env.Overlaps(st, m.Name) })
+	case wire.SelectStream:
+		st, err := s.caller.Stream(state, m.Name)
+		if err != nil {
+			return err
+		}
+		return s.topologyOf(corr, state, true, func(other *cluster.Stream) bool { return other == st })
+	}
+	if err := wire.ValidSubject(m.Name); err != nil {
+		return err
+	}
+	if err := s.authorize(auth.Publish, "", m.Name); err != nil {
+		return err
+	}
+	st := state.StreamOf(m.Name)
+	if st != nil && srv.replicas.Serves(st) {
+		s.topology(corr, state, []*cluster.Stream{st})
+		return nil
+	}
+	if st == nil && (!m.Create || !srv.Config().Dev) {
+		return &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
+	}
+	return s.later(corr, func(ctx context.Context) (err error) {
+		if st != nil {
+			return srv.replicas.StartStream(ctx, st)
+		}
+		st, err = s.offLoop().StreamFor(ctx, m.Name)
+		return err
+	}, func() { s.topology(corr, srv.Catalog.State(), []*cluster.Stream{st}) })
+}
+
+// topology answers with what the node knows of the streams, in as many frames as that takes.
+func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster.Stream) {
+	s.out = s.appendTopology(s.output(), corr, state, streams, nil)
+}
+
+// appendTopology appends TOPOLOGY frames with the streams for this client. looked is passed to describe. It may be called off the loop.
+func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
+	return s.server.appendTopology(b, s.side, s.topologyVersion(), corr, state, streams, looked)
+}
+
+const newestTopology = 3
+
+// topologyVersion is the version of the TOPOLOGY frames that the client gets.
+func (s *session) topologyVersion() uint8 {
+	switch {
+	case !s.knowsReplicas():
+		return 0
+	case s.features&wire.FeatureSkipped == 0:
+		return 1
+	case s.features&wire.FeatureZones == 0:
+		return 2
+	}
+	return newestTopology
+}
+
+func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
+	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
+	for _, st := range streams {
+		t.Streams = append(t.Streams, srv.replicas.Describe(st, looked))
+	}
+	for i, n := range t.Nodes {
+		if m := state.Nodes[n.ID]; m != nil {
+			t.Nodes[i].Zone = m.Zone
+		}
+	}
+	if srv.replicas.OutOfDate(t.Streams) {
+		t.Nodes[0].Bits |= wire.NodeDraining // the first is this node
+	}
+	return t.AppendFrames(b, corr)
+}
+
+// describedHere is how many streams, subjects and partitions the loop describes by itself. That takes less than a turn.
+const describedHere = 512
+
+// topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
+// confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end.
+func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, match func(*cluster.Stream) bool) error {
+	matching := func() (found []*cluster.Stream) {
+		for _, st := range state.Living() {
+			if match(st) {
+				found = append(found, st)
+			}
+		}
+		return found
+	}
+	size := len(state.Living())
+	for i := 0; i < len(state.Living()) && size <= describedHere; i++ {
+		st := state.Living()[i]
+		size += len(st.Partitions) + len(st.Subjects)
+	}
+	long := size > describedHere
+	switch {
+	case !long && !s.server.Clustered:
+		s.topology(corr, state, matching())
+		return nil
+	case long && s.describing:
+		return errDescribing
+	}
+	s.describing = s.describing || long
+	var frames []byte
+	err := s.later(corr, func(ctx context.Context) error {
+		if long {
+			defer s.loop.post(func() { s.describing = false })
+		}
+		streams := matching()
+		looked := s.server.replicas.LookAt(ctx, streams, confirm)
+		if long {
+			select { // one at a time, as an answer may take megabytes
+			case s.server.describing <- struct{}{}:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			defer func() { <-s.server.describing }()
+		}
+		frames = s.appendTopology(nil, corr, state, streams, looked)
+		return nil
+	}, func() { s.write(frames) })
+	if err != nil && long {
+		s.describing = false
+	}
+	return err
+}
+
+// errDescribing refuses a request for many streams while the same connection waits for the answer to another one.
+var errDescribing = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
+	Message: "a list of many streams is being made for this connection: wait for it"}

@@ -1,0 +1,102 @@
+package memory
+
+import "sync"
+
+// Account is what one holder, such as a connection, has taken from a budget. The more a holder has, the sooner it is refused:
+//
+//   - up to freeBytes it is never refused. The limit of connections bounds the sum.
+//   - up to a 64th of the budget it is refused if the budget is used up.
+//   - beyond that it is refused if three quarters are used. So a greedy client leaves room for the others.
+type Account struct {
+	budget *Budget
+	whole  *Account // nil: it is not a part of another account
+	peer   bool
+
+	mu     sync.Mutex // guards the fields below; taken before that of whole
+	held   int64
+	closed bool
+}
+
+const freeBytes = 8 << 10
+
+// ClientBytes is about what a native client inside the node keeps for its connections.
+const ClientBytes = 128 << 10
+
+// Open returns an empty account.
+func (b *Budget) Open() *Account { return &Account{budget: b} }
+
+// OpenForPeer returns an account for what another node has granted to its own clients. That node cannot take it back, so the account is
+// refused only at twice the budget. Nodes with the same limit do not get there: each counts what the others have granted.
+func (b *Budget) OpenForPeer() *Account { return &Account{budget: b, peer: true} }
+
+// Part returns an empty account whose bytes also count in a, which decides about them.
+func (a *Account) Part() *Account { return &Account{budget: a.budget, whole: a} }
+
+// need says how much a holder needs more bytes.
+type need uint8
+
+const (
+	spare  need = iota // they only save time
+	needed             // without them the client is refused
+	forced             // they are in use already
+)
+
+// Take counts bytes if there is room for them. Error: *FullError.
+func (a *Account) Take(bytes int64) error { return a.change(bytes, needed) }
+
+// TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of the budget.
+func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) == nil }
+
+// Add counts bytes that cannot be refused. A negative number gives bytes back.
+func (a *Account) Add(bytes int64) { _ = a.change(bytes, forced) }
+
+// Held is how many bytes the account has.
+func (a *Account) Held() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.held
+}
+
+// Set has the account hold so many bytes.
+func (a *Account) Set(bytes int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_ = a.changeLocked(bytes-a.held, forced)
+}
+
+// Close gives everything back. Later calls count nothing, and succeed.
+func (a *Account) Close() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_ = a.changeLocked(-a.held, forced)
+	a.closed = true
+}
+
+func (a *Account) change(bytes int64, n need) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.changeLocked(bytes, n)
+}
+
+func (a *Account) changeLocked(bytes int64, n need) (err error) {
+	switch b := a.budget; {
+	case a.closed, bytes == 0:
+		return nil
+	case a.whole != nil:
+		err = a.whole.change(bytes, n)
+	case n == forced, bytes < 0, a.held+bytes <= freeBytes:
+		b.Add(bytes)
+	case n == spare:
+		err = b.takeUpTo(bytes, b.limit/4)
+	case a.peer:
+		err = b.takeUpTo(bytes, 2*b.limit)
+	case a.held+bytes <= b.limit/64:
+		err = b.Take(bytes)
+	default:
+		err = b.takeUpTo(bytes, b.limit/4*3)
+	}
+	if err == nil {
+		a.held += bytes
+	}
+	return err
+}

@@ -1,0 +1,88 @@
+// Package memory decides whether a node has room for what a client wants it to keep. All protocols share its budgets.
+//
+// A caller takes bytes before it keeps them, and gives them back afterwards. Nothing here waits: if there is no room, the caller refuses
+// the client with the error. The sizes are estimates. All methods are safe for concurrent use.
+package memory
+
+import (
+	"fmt"
+	"math"
+	"sync/atomic"
+)
+
+// Memory has the budgets of one node.
+type Memory struct {
+	State   Budget // what clients have open: conversations, subscriptions, consumers, calls
+	Transit Budget // messages that the node passes on for clients of gRPC, NATS and the console
+	Index   Budget // what the node knows of the subjects of streams, for clients of NATS
+}
+
+// leastTransit has room for a few messages of the largest size.
+const leastTransit = 8 << 20
+
+// New returns the budgets of a node that may use limit bytes.
+func New(limit int64) *Memory {
+	return &Memory{
+		State:   Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 8},
+		Transit: Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
+		Index:   Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
+	}
+}
+
+// Node is a node that has budgets.
+type Node interface{ Memory() *Memory }
+
+// Of returns the budgets of a node. If it is no Node, they have no limit.
+func Of(node any) *Memory {
+	if n, ok := node.(Node); ok {
+		return n.Memory()
+	}
+	return New(math.MaxInt64)
+}
+
+// Budgets returns all budgets.
+func (m *Memory) Budgets() []*Budget { return []*Budget{&m.State, &m.Transit, &m.Index} }
+
+// Budget is the memory for one purpose.
+type Budget struct {
+	name, purpose string
+	limit         int64
+	used          atomic.Int64
+}
+
+// Name is the label of the budget in metrics.
+func (b *Budget) Name() string { return b.name }
+
+// Limit is the size of the budget in bytes.
+func (b *Budget) Limit() int64 { return b.limit }
+
+// Used is how many bytes are taken.
+func (b *Budget) Used() int64 { return b.used.Load() }
+
+// Add counts bytes that cannot be refused. A negative number gives bytes back.
+func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
+
+// Take counts bytes if there is room for them. Taking 0 bytes tells whether the budget is exceeded. Error: *FullError.
+func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.limit) }
+
+func (b *Budget) takeUpTo(bytes, most int64) error {
+	for {
+		used := b.used.Load()
+		if used+bytes > most {
+			return &FullError{Purpose: b.purpose, Limit: b.limit}
+		}
+		if b.used.CompareAndSwap(used, used+bytes) {
+			return nil
+		}
+	}
+}
+
+// FullError says that there is no room.
+type FullError struct {
+	Purpose string
+	Limit   int64 // of the budget, in bytes
+}
+
+func (e *FullError) Error() string {
+	return fmt.Sprintf("this node has too little left of its %d bytes of memory for %s: try again later, or raise memory.limit", e.Limit, e.Purpose)
+}

@@ -1,0 +1,162 @@
+package quota
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use, and without a quota they take no lock
+// for a record.
+type Meter struct {
+	book *Book
+	name string
+	tabs atomic.Pointer[[]*Tab]
+	open auth.Amounts // connections and subscriptions, also without a quota: one may come later
+}
+
+// Tabs returns the tabs of the client's quotas, sorted by name. The caller must not change the slice.
+func (m *Meter) Tabs() []*Tab {
+	if m == nil {
+		return nil
+	}
+	return *m.tabs.Load()
+}
+
+// Flow is a kind of traffic.
+type Flow int
+
+// The flows.
+const (
+	Store Flow = iota // records that a client publishes to a stream
+	Pass              // messages that it publishes, and no stream stores
+	Read
+)
+
+// limits returns the limits of the flow's bytes and records.
+func (f Flow) limits() (bytes, records auth.Limit) {
+	if f == Read {
+		return auth.ReadBytes, auth.ReadRecords
+	}
+	return auth.PublishBytes, auth.PublishRecords
+}
+
+// Delay returns 0 if the client may go on, and otherwise when it shall ask again. A client that may go on can take any amount at once. Then it and
+// the others of its quota wait until the rate has paid for that.
+func (m *Meter) Delay(f Flow) (delay time.Duration) {
+	for _, t := range m.Tabs() {
+		delay = max(delay, t.delay(f, time.Now()))
+	}
+	if delay > 0 { // by chance, so that the same client does not come first each time
+		delay = min(delay, longestDelay) + rand.N(time.Millisecond)
+	}
+	return delay
+}
+
+// longestDelay is after how long a client asks again at the latest. The node's share of a rate may have grown by then.
+const longestDelay = 20 * time.Millisecond
+
+// Await waits until Delay is 0. It calls waiting, unless that is nil, before each pause.
+func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
+	for delay := m.Delay(f); delay > 0; delay = m.Delay(f) {
+		if waiting != nil {
+			waiting()
+		}
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// portion is for how long a client may take the whole rate at once, if the node can choose.
+const portion = 200 * time.Millisecond
+
+// Rates returns the lowest rates of the client's quotas.
+func (m *Meter) Rates(f Flow) (r wire.Rates) {
+	lower := func(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	ofBytes, ofRecords := f.limits()
+	for _, t := range m.Tabs() {
+		limits := &t.Terms().Limits
+		r = wire.Rates{Bytes: lower(r.Bytes, limits[ofBytes]), Records: lower(r.Records, limits[ofRecords])}
+	}
+	return r
+}
+
+// Part returns which part of so many records and bytes the client should read at once; at most 1.
+func (m *Meter) Part(records, bytes int) float64 {
+	part := func(rate uint64, amount int) float64 {
+		if rate == 0 || amount == 0 {
+			return 1
+		}
+		return float64(rate) * portion.Seconds() / float64(amount)
+	}
+	r := m.Rates(Read)
+	return min(1, part(r.Bytes, bytes), part(r.Records, records))
+}
+
+// Charge counts traffic. Negative amounts give back what the node has refused after all.
+func (m *Meter) Charge(f Flow, records, bytes int) {
+	for _, t := range m.Tabs() {
+		t.charge(f, float64(records), float64(bytes), time.Now())
+	}
+}
+
+// MayStore returns an error if the streams of one of the client's quotas are full.
+func (m *Meter) MayStore() error {
+	for _, t := range m.Tabs() {
+		if err := t.mayStore(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Open counts a connection or a subscription until the caller calls end, unless a quota refuses it. end is never nil, and may be called again.
+func (m *Meter) Open(l auth.Limit) (end func(), err error) {
+	if m == nil {
+		return func() {}, nil
+	}
+	b := m.book
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, t := range m.Tabs() {
+		if most := t.Terms().Limits[l]; most > 0 {
+			if has := b.openLocked(t, l); has >= most {
+				return func() {}, t.Refuse(l, has)
+			}
+		}
+	}
+	m.open[l]++
+	return sync.OnceFunc(func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		m.open[l]--
+	}), nil
+}
+
+// Keep counts bytes of publishes that wait in the node for the client's rate, unless a quota has most such bytes already. The caller calls end when
+// they have left.
+func (m *Meter) Keep(bytes, most int64) (end func(), kept bool) {
+	tabs := m.Tabs()
+	for _, t := range tabs {
+		if t.kept.Load() >= most {
+			return nil, false
+		}
+	}
+	add := func(bytes int64) {
+		for _, t := range tabs {
+			t.kept.Add(bytes)
+		}
+	}
+	add(bytes)
+	return func() { add(-bytes) }, true
+}

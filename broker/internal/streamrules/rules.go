@@ -1,0 +1,104 @@
+package streamrules
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Note is the name of the note of a stream with the settings that a NATS client has given, in the JSON of JetStream.
+const Note = "nats"
+
+// The policies that remove a record when consumers have finished it.
+const (
+	WorkQueue = "workqueue" // when one has
+	Interest  = "interest"  // when all have
+)
+
+// Rules say which records a stream holds.
+type Rules struct {
+	Policy     string        `json:"retention"`
+	Discard    string        `json:"discard"`
+	DiscardPer bool          `json:"discard_new_per_subject"`
+	Rollups    bool          `json:"allow_rollup_hdrs"`
+	TTL        bool          `json:"allow_msg_ttl"`
+	Markers    time.Duration `json:"subject_delete_marker_ttl"` // their time to live; 0: there are none
+
+	stream *cluster.Stream
+	limits wire.Retention
+	set    bool // by a NATS client
+}
+
+// RulesOf returns the rules of a stream.
+func RulesOf(st *cluster.Stream) *Rules {
+	r := &Rules{stream: st, limits: st.Retention}
+	if r.set = st.Notes[Note] != ""; r.set {
+		_ = json.Unmarshal([]byte(st.Notes[Note]), r) // the door has checked it
+	} else {
+		r.limits.MaxBytes = 0 // it counts bytes on disk
+	}
+	if st.Sealed {
+		r.limits, r.Markers = wire.Retention{}, 0
+	}
+	return r
+}
+
+// Stores reports whether the leader stores what the rules drop.
+func (r *Rules) Stores() bool {
+	return r.set && r.stream.Tiering == nil && len(r.stream.Partitions) == 1 && !r.stream.FromBackup()
+}
+
+// Consumed reports whether records go when consumers have finished them.
+func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == Interest }
+
+// marks reports whether a subject gets a marker when its last record expires. A mirror gets those of its source.
+func (r *Rules) marks(subject string) bool {
+	return r.Markers > 0 && r.Stores() && !r.stream.Restoring && r.stream.Captures(subject)
+}
+
+func (r *Rules) limited() bool { return r.limits.MaxRecords > 0 || r.limits.MaxBytes > 0 }
+
+// KeepsWhenFull reports whether the limits by size and number delete none of the oldest records. That holds if the stream refuses new records
+// when it is full. It also holds if the stream keeps the newest records of each key: the oldest record may be the value of a key.
+func (r *Rules) KeepsWhenFull() bool { return r.stream.KeepLatest > 0 || r.Discard == "new" }
+
+// Tended reports whether the stream needs Stream.Tend even if no client uses it. Tend then applies the limits by size and number to the disk.
+func (r *Rules) Tended() bool {
+	return r.Stores() && (r.TTL || r.Rollups || r.Consumed() || r.limited() && r.stream.KeepLatest == 0)
+}
+
+// exceeds reports whether so many records and bytes are beyond a limit.
+func (r *Rules) exceeds(records, bytes uint64) bool {
+	return r.limits.MaxRecords > 0 && records > r.limits.MaxRecords || r.limits.MaxBytes > 0 && bytes > r.limits.MaxBytes
+}
+
+// Raises reports whether an update may give the stream room for records that its rules have dropped.
+func Raises(st *cluster.Stream, u *cluster.StreamUpdate) bool {
+	above := func(next, was uint64) bool { return was > 0 && (next == 0 || next > was) }
+	if to, was := u.Retention, st.Retention; to != nil &&
+		(above(to.MaxRecords, was.MaxRecords) || above(to.MaxBytes, was.MaxBytes) || above(uint64(to.MaxAge), uint64(was.MaxAge))) {
+		return true
+	}
+	if note := u.Notes[Note]; note != "" {
+		var was, next Rules
+		_, _ = json.Unmarshal([]byte(st.Notes[Note]), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
+		if was != next {
+			return true
+		}
+	}
+	return u.Seal || u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
+}
+
+// Size returns how many bytes a message counts against the limits, as in the files of nats-server. headers is the sum of HeaderSize.
+func Size(subject, headers, value int) uint32 {
+	const fixed, headed = 30, 4 + len("NATS/1.0\r\n\r\n")
+	if headers > 0 {
+		headers += headed
+	}
+	return uint32(fixed + subject + headers + value)
+}
+
+// HeaderSize returns the size of the line of a header.
+func HeaderSize(name, value int) int { return name + len(": \r\n") + value }

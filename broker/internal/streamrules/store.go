@@ -1,0 +1,165 @@
+package streamrules
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/internal/offsets"
+)
+
+// dropped is what the rules have dropped, and the log still shows.
+type dropped struct {
+	below   uint64 // all records below this offset
+	records offsets.Set
+}
+
+// Stores reports whether the log gets all that the index drops. Otherwise it may show records to its readers of which the index does not know.
+func (s *Stream) Stores() bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.storesLocked(s.Rules())
+}
+
+// Removable reports whether no record that a newer one of its key has replaced could come back after Remove. It knows the records of the last Look.
+func (s *Stream) Removable() bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	r := s.Rules()
+	return r.stream.KeepLatest == 0 || r.Stores() && !s.keyed
+}
+
+func (s *Stream) storesLocked(r *Rules) bool {
+	return s.store != nil && r.Stores() && !s.keyed && s.store.Removes()
+}
+
+// dropped returns what may be stored now. Records that are too old are in it only with aged: they stay too old for as long as the rules stay.
+func (s *Stream) dropped(aged bool) (d dropped, err error) {
+	r := s.Rules()
+	_, trusted := s.now()
+	err = s.Look(func(x *subjectindex.Index) {
+		if !s.storesLocked(r) {
+			return
+		}
+		if d.below = s.counted; aged && trusted {
+			d.below = x.Deleted
+		}
+		if trusted || !r.TTL {
+			d.records, s.due = x.Unstored(), false
+		}
+	})
+	return d, err
+}
+
+// save stores d. remove is Store.Remove, or does the same for a client.
+func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
+	if start, _, _ := s.log.Bounds(); d.below > start {
+		err = s.store.MoveStart(d.below)
+	}
+	if err == nil {
+		err = remove(d.records)
+	}
+	if err != nil {
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		s.due = true
+	}
+	return err
+}
+
+// Settle stores all that the rules have dropped. The leader calls it before the rules or the consumers change, and before records are erased.
+func (s *Stream) Settle() error {
+	if !s.Stores() {
+		return nil
+	}
+	d, err := s.dropped(true)
+	if err != nil {
+		return err
+	}
+	return s.save(d, s.store.Remove)
+}
+
+// Remove has remove take records from the log, together with those that the rules have dropped.
+func (s *Stream) Remove(records offsets.Set, remove func(offsets.Set) error) error {
+	d, err := s.dropped(s.Rules().Markers > 0)
+	if err != nil {
+		return err
+	}
+	d.records = offsets.Union(d.records, records)
+	return s.save(d, remove)
+}
+
+// TendEvery is how often the leader calls Tend.
+const TendEvery = time.Second
+
+// tendPause is the shortest time between two rounds of Tend, so that records which expire one after the other share entries.
+const tendPause = 100 * time.Millisecond
+
+// Due reports whether Tend may have something to do.
+func (s *Stream) Due() bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	r := s.Rules()
+	return s.store != nil && (r.Tended() || s.due && r.Stores())
+}
+
+// Tend publishes markers, stores what the rules have dropped, and frees the disk. It goes on while records expire within TendEvery. Only one
+// goroutine at a time may call it.
+func (s *Stream) Tend(ctx context.Context) error {
+	for s.log.Leads() {
+		r := s.Rules()
+		if err := s.tend(ctx, r); err != nil {
+			if _, full := errors.AsType[*memory.FullError](err); full && !r.KeepsWhenFull() && !r.Consumed() { // otherwise the disk would fill
+				s.store.Retain()
+			}
+			return err
+		}
+		next := s.nextExpiry(r)
+		now, _ := s.now()
+		wait := time.UnixMilli(next).Sub(now)
+		if next == 0 || wait > TendEvery {
+			break
+		}
+		select {
+		case <-time.After(max(wait, tendPause)):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+func (s *Stream) tend(ctx context.Context, r *Rules) error {
+	for again := r.Markers > 0; again; {
+		var err error
+		if again, err = s.mark(ctx, r); err != nil {
+			return err
+		}
+	}
+	if err := s.reviewInterest(); err != nil {
+		return err
+	}
+	_, trusted := s.now()
+	var due, unmarked bool
+	var lost, oldest uint64
+	err := s.Look(func(x *subjectindex.Index) {
+		due, unmarked, lost, oldest = s.due, len(s.expiry.unmarked) > 0, s.counted, s.counted
+		if trusted {
+			lost, oldest = x.Deleted, x.Deleted
+		}
+		if r.Consumed() && lost == x.Deleted && (trusted || !r.TTL) {
+			oldest = x.OldestOrLost()
+		}
+	})
+	if err != nil || unmarked { // a new leader has to find the records that need markers
+		return err
+	}
+	if due {
+		if err := s.Remove(nil, s.store.Remove); err != nil {
+			return err
+		}
+	}
+	return s.store.Free(lost, oldest)
+}

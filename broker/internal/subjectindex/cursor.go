@@ -1,0 +1,56 @@
+package subjectindex
+
+import "slices"
+
+// Cursor is where a consumer is in the index, which counts for it how many records are left.
+type Cursor struct {
+	Want *Selection
+	Only []uint64 // first it wants just these records; ascending
+	Next uint64   // then all from this offset on
+	Left uint64
+
+	Missed Loss // records that retention has deleted before the cursor came to them
+}
+
+// Open begins to count for c.
+func (x *Index) Open(c *Cursor) {
+	c.Left = uint64(len(c.Only)) + x.Count(c.Next, c.Want)
+	x.Cursors[c] = struct{}{}
+}
+
+func (c *Cursor) wants(x *Index, id uint32) bool { return x.Next > c.Next && c.Want.Wants(x, id) }
+
+// lost notes that a record is hidden.
+func (c *Cursor) lost(x *Index, offset uint64, id uint32) {
+	if offset >= c.Next {
+		if c.Want.Wants(x, id) {
+			c.Left--
+			c.miss(x, offset)
+		}
+	} else if at, found := slices.BinarySearch(c.Only, offset); found {
+		c.Only = slices.Delete(c.Only, at, at+1)
+		c.Left--
+		c.miss(x, offset)
+	}
+}
+
+// miss notes a hidden record that the cursor wanted, unless a newer one has replaced it.
+func (c *Cursor) miss(x *Index, offset uint64) {
+	if offset < x.Deleted {
+		c.Missed.Add(Loss{offset, offset + 1, 1})
+	}
+}
+
+// Take returns the next record for the consumer, if there is one, and how many are left after it.
+func (x *Index) Take(c *Cursor) (offset, left uint64, ok bool) {
+	if len(c.Only) > 0 {
+		offset, c.Only = c.Only[0], c.Only[1:]
+	} else if offset, ok = x.Find(c.Next, c.Want); !ok {
+		c.Next = max(c.Next, x.Next)
+		return 0, 0, false
+	} else {
+		c.Next = offset + 1
+	}
+	c.Left--
+	return offset, c.Left, true
+}

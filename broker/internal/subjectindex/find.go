@@ -1,0 +1,139 @@
+package subjectindex
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Oldest returns the offset of the oldest record that clients can see, or next if there is none.
+func (x *Index) Oldest() uint64 {
+	x.low, _ = x.Find(x.low, nil)
+	return x.low
+}
+
+// Find returns the first record from an offset on that the selection wants; nil wants all.
+func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
+	for at := max(from, x.First, x.low); at < x.Next; at++ {
+		b, _ := x.place(at)
+		if b.seen == 0 || b.each == nil && !want.Wants(x, b.all) {
+			at = x.blockEnd(at) - 1
+			continue
+		}
+		if id := x.At(at); id != 0 && want.Wants(x, id) {
+			return at, true
+		}
+	}
+	return x.Next, false
+}
+
+// Count returns how many records from an offset on the selection wants.
+func (x *Index) Count(from uint64, want *Selection) (n uint64) {
+	for at := max(from, x.First); at < x.Next; {
+		b, end := &x.blocks[x.blockOf(at)], x.blockEnd(at)
+		switch whole := at == b.first; {
+		case b.seen == 0:
+		case b.each == nil:
+			if want.Wants(x, b.all) {
+				n += end - at
+			}
+		case whole && want == nil:
+			n += uint64(b.seen)
+		default:
+			for _, id := range b.each[at-b.first:] {
+				if id != 0 && want.Wants(x, id) {
+					n++
+				}
+			}
+		}
+		at = end
+	}
+	return n
+}
+
+// Each calls visit for each subject that clients can see and that the filters match.
+func (x *Index) Each(want *Selection, visit func(*Subject)) {
+	for id := range x.Names {
+		if s := &x.Names[id]; s.Count > 0 && want.Wants(x, uint32(id)) {
+			visit(s)
+		}
+	}
+}
+
+// Newest returns the newest record that the selection wants.
+func (x *Index) Newest(want *Selection) (offset uint64, found bool) {
+	x.Each(want, func(s *Subject) {
+		if !found || s.Last > offset {
+			offset, found = s.Last, true
+		}
+	})
+	return offset, found
+}
+
+// Offsets returns the records below an offset whose subject matches a filter.
+func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
+	if id := x.ByName[filter]; id != 0 { // no other subject matches, so the search can begin at its last record
+		s := &x.Names[id]
+		all = slices.Clone(s.recent)
+		for at := s.Last; uint64(len(all)) < s.Count; at = x.before(at, id) {
+			if all = append(all, at); uint64(len(all)) == s.Count {
+				slices.Reverse(all)
+				break
+			}
+		}
+		end, _ := slices.BinarySearch(all, below)
+		return all[:end]
+	}
+	if wire.ValidSubject(filter) == nil {
+		return nil
+	}
+	want := NewSelection(filter)
+	for at, found := x.Find(0, want); found && at < below; at, found = x.Find(at+1, want) {
+		all = append(all, at)
+	}
+	return all
+}
+
+// before returns the last record of a subject below an offset. There must be one.
+func (x *Index) before(offset uint64, id uint32) uint64 {
+	for offset--; x.At(offset) != id; offset-- {
+		if b, _ := x.place(offset); b.each == nil {
+			offset = b.first
+		}
+	}
+	return offset
+}
+
+// Gaps returns the offsets between the oldest record and Next that have no record.
+func (x *Index) Gaps(yield func(uint64) bool) {
+	for at := x.Oldest(); at < x.Next; at++ {
+		if x.At(at) == 0 && !yield(at) {
+			return
+		}
+	}
+}
+
+// In returns the records of [from, to). The caller may hide each one that it gets.
+func (x *Index) In(from, to uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for at := max(from, x.First, x.low); at < min(to, x.Next); at++ {
+			if b, _ := x.place(at); b.seen == 0 {
+				at = x.blockEnd(at) - 1
+			} else if x.At(at) != 0 && !yield(at) {
+				return
+			}
+		}
+	}
+}
+
+// Nth returns the offset of the record that has n older ones; Next if there is none.
+func (x *Index) Nth(n uint64) uint64 {
+	for at := range x.In(0, x.Next) {
+		if n == 0 {
+			return at
+		}
+		n--
+	}
+	return x.Next
+}

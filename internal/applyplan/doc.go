@@ -1,0 +1,98 @@
+// Package applyplan reads and writes the file of `tidewire apply`, and decides which steps make a cluster match it. It does no I/O.
+//
+// The file is one YAML document. Each of its four sections may be missing:
+//
+//	streams:
+//	  orders:
+//	    partitions: 4
+//	    max_age: 30d
+//	consumers:
+//	  billing:
+//	    filter: orders.>
+//	rules:
+//	  - allow shop publish,read orders.>
+//	  - member alice shop
+//	quotas:
+//	  shop:
+//	    publish_bytes: 1MiB
+//
+// The tables in fields.go have the keys. Parse, File.Text and Make all use them, so they agree on what a value means. Make returns no
+// step for the result of Export.
+package applyplan
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// Kind is a kind of thing that a file describes.
+type Kind string
+
+// The kinds. The section of a kind has its name in the plural.
+const (
+	KindStream   Kind = "stream"
+	KindConsumer Kind = "consumer"
+	KindRule     Kind = "rule"
+	KindQuota    Kind = "quota"
+)
+
+// File says what a cluster shall have.
+type File struct {
+	Has       map[Kind]bool // the sections of the file, also the empty ones
+	Streams   []Stream
+	Consumers []Consumer
+	Rules     []auth.Rule // in their normal form
+	Quotas    []auth.Quota
+}
+
+// Stream has the settings of a stream. A limit of 0 means no limit.
+type Stream struct {
+	Name                 string
+	Subjects             []string // empty: Name and Name.>
+	Partitions, Replicas uint64   // 0: as the stream has, or the default for a new stream
+	MaxAge               time.Duration
+	MaxBytes, MaxRecords uint64
+	KeepLatest           uint64
+	IDWindow             time.Duration // 0: the usual two minutes
+	TierAfter            time.Duration
+	TierBytes            uint64
+	Sealed               bool
+}
+
+// Filters returns the filters that the stream captures.
+func (s *Stream) Filters() []string {
+	if len(s.Subjects) == 0 {
+		return []string{s.Name, s.Name + ".>"}
+	}
+	return s.Subjects
+}
+
+// Consumer has the settings of a consumer or queue. A zero field means its default.
+type Consumer struct {
+	Name          string
+	Queue         bool
+	Filter        string
+	AckWait       time.Duration
+	MaxDeliveries uint64
+	Backoff       []time.Duration
+	DeadLetter    string
+	Expire        time.Duration
+	FromNext      bool // a new consumer skips the records that are stored; it means nothing for one that exists
+}
+
+// Mistakes has one sentence for each mistake in a file, or for each change that is not possible.
+type Mistakes []string
+
+// mostMistakes is how many mistakes Error lists.
+const mostMistakes = 20
+
+func (m Mistakes) Error() string {
+	text := strings.Join(m[:min(len(m), mostMistakes)], "\n")
+	if len(m) > mostMistakes {
+		text += fmt.Sprintf("\nand %d more", len(m)-mostMistakes)
+	}
+	return text
+}

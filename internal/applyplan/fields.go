@@ -1,0 +1,192 @@
+package applyplan
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// field is one key of a stream, consumer or quota. It points into that thing.
+type field struct {
+	key   string
+	list  bool
+	set   func(text string) error // for a list, it adds one element
+	texts func() []string         // empty for the default
+	unset string                  // the default in a diff; empty: none
+	path  string                  // in the update mask of the admin API
+}
+
+func (s *Stream) fields() []field {
+	return []field{
+		{key: "subjects", path: "subjects", list: true, set: s.addSubject, texts: s.Filters},
+		count("partitions", &s.Partitions, 1, wire.MaxPartitions).at("partitions"),
+		count("replicas", &s.Replicas, 1, wire.MaxReplicas).at("replicas"),
+		duration("max_age", &s.MaxAge, math.MaxInt64).at("retention.max_age"),
+		size("max_bytes", &s.MaxBytes).at("retention.max_bytes"),
+		count("max_records", &s.MaxRecords, 0, math.MaxUint64).at("retention.max_records"),
+		count("keep_latest", &s.KeepLatest, 0, wire.MaxKeepLatest).at("keep_latest"),
+		duration("id_window", &s.IDWindow, wire.MaxIDWindow).at("id_window"),
+		duration("tier_after", &s.TierAfter, math.MaxInt64).at("tiering"),
+		size("tier_bytes", &s.TierBytes).at("tiering"),
+		either("sealed", &s.Sealed, "false", "true").at("sealed"),
+	}
+}
+
+func (s *Stream) addSubject(filter string) error {
+	if len(s.Subjects) == wire.MaxStreamSubjects {
+		return fmt.Errorf("a stream can have at most %d", wire.MaxStreamSubjects)
+	}
+	if slices.Contains(s.Subjects, filter) {
+		return fmt.Errorf("%q is in the list twice", filter)
+	}
+	s.Subjects = append(s.Subjects, filter)
+	return validFilter(filter)
+}
+
+// validFilter also refuses a filter that is probably a list, or that has quotes which YAML did not remove.
+func validFilter(filter string) error {
+	if strings.Contains(filter, ", ") {
+		return fmt.Errorf("%q is one value: write a list of subjects as [a, b]", filter)
+	}
+	if _, err := config.ParseText(filter); err != nil {
+		return err
+	}
+	return wire.ValidFilter(filter)
+}
+
+// longestWait is the longest duration in the settings of a consumer.
+const longestWait = math.MaxUint32 * time.Millisecond
+
+func (c *Consumer) fields() []field {
+	ackWait := duration("ack_wait", &c.AckWait, longestWait)
+	ackWait.unset = config.DurationText(consumers.DefaultAckWait)
+	backoff := field{key: "backoff", list: true, set: c.addBackoff, unset: "the default", texts: func() (all []string) {
+		for _, d := range c.Backoff {
+			all = append(all, durationText(d))
+		}
+		return all
+	}}
+	return []field{
+		either("kind", &c.Queue, "positions", "queue"),
+		word("filter", &c.Filter, validFilter),
+		ackWait,
+		count("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
+		backoff,
+		word("dead_letter", &c.DeadLetter, wire.ValidSubject),
+		duration("expire", &c.Expire, longestWait),
+		either("from", &c.FromNext, "first", "next"),
+	}
+}
+
+func (c *Consumer) addBackoff(text string) error {
+	if len(c.Backoff) == wire.MaxBackoff {
+		return fmt.Errorf("a queue can have at most %d delays", wire.MaxBackoff)
+	}
+	d, err := parseDuration(text, longestWait)
+	c.Backoff = append(c.Backoff, d)
+	return err
+}
+
+// normal sets the fields to zero that have their default.
+func (c *Consumer) normal() {
+	if c.AckWait == consumers.DefaultAckWait {
+		c.AckWait = 0
+	}
+}
+
+func quotaFields(q *auth.Quota) (all []field) {
+	for i := range q.Limits {
+		l := auth.Limit(i)
+		all = append(all, single(l.String(), &q.Limits[l], func(s string) (uint64, error) { return ParseLimit(l, s) },
+			func(n uint64) string { return LimitText(l, n) }))
+	}
+	return all
+}
+
+func (f field) at(path string) field {
+	f.path = path
+	return f
+}
+
+// single returns a field with one value. The zero value is its default.
+func single[T comparable](key string, p *T, parse func(string) (T, error), text func(T) string) field {
+	return field{key: key,
+		set: func(s string) (err error) {
+			*p, err = parse(s)
+			return err
+		},
+		texts: func() []string {
+			if *p == *new(T) {
+				return nil
+			}
+			return []string{text(*p)}
+		}}
+}
+
+func count(key string, p *uint64, least, most uint64) field {
+	return single(key, p, func(s string) (uint64, error) {
+		if least == 0 && isNone(s) {
+			return 0, nil
+		}
+		n, err := config.ParseCount(s)
+		if err == nil && (n < least || n > most) {
+			err = fmt.Errorf("%d is not %d to %d", n, least, most)
+		}
+		return n, err
+	}, countText)
+}
+
+func size(key string, p *uint64) field { return single(key, p, parseBytes, bytesText) }
+
+func duration(key string, p *time.Duration, most time.Duration) field {
+	return single(key, p, func(s string) (time.Duration, error) { return parseDuration(s, most) }, durationText)
+}
+
+func parseDuration(s string, most time.Duration) (time.Duration, error) {
+	if isNone(s) {
+		return 0, nil
+	}
+	d, err := config.ParseDuration(s)
+	switch {
+	case err != nil:
+	case d < 0 || d%time.Millisecond != 0:
+		err = fmt.Errorf("%q is below 0, or not in whole milliseconds", s)
+	case d > most:
+		err = fmt.Errorf("%q is longer than %s", s, config.DurationText(most.Truncate(24*time.Hour)))
+	}
+	return d, err
+}
+
+// durationText writes d so that parseDuration reads the same value.
+func durationText(d time.Duration) string {
+	if read, err := config.ParseDuration(config.DurationText(d)); err != nil || read != d {
+		return d.String()
+	}
+	return config.DurationText(d)
+}
+
+func word(key string, p *string, valid func(string) error) field {
+	return single(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
+}
+
+// either returns a field that has one of two words. The first one is its default.
+func either(key string, p *bool, off, on string) field {
+	f := single(key, p, func(s string) (bool, error) {
+		if value, ok := config.ParseBool(s); ok && on == "true" {
+			return value, nil
+		}
+		if !strings.EqualFold(s, off) && !strings.EqualFold(s, on) {
+			return false, fmt.Errorf("%q is neither %s nor %s", s, off, on)
+		}
+		return strings.EqualFold(s, on), nil
+	}, func(bool) string { return on })
+	f.unset = off
+	return f
+}

@@ -1,0 +1,381 @@
+package applyplan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/auth"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Action is what a step does.
+type Action string
+
+// The actions.
+const (
+	Create Action = "create"
+	Change Action = "change"
+	Remove Action = "remove"
+)
+
+// Step creates, changes or removes one thing. Only the fields of its kind are set.
+type Step struct {
+	Action Action
+	Thing
+	Differences []Difference // empty for Remove, and for a rule
+
+	Stream, OldStream *adminv1.Stream
+	Mask              []string // the fields of Stream that Change sets
+	Follows           bool     // an earlier step frees a subject of Stream
+	Consumers         []string // those that have positions in a stream that is removed
+
+	Consumer    Consumer
+	OldConsumer *adminv1.Consumer   // for Change
+	Removed     []*adminv1.Consumer // for Remove: all that have the name
+
+	Rule  auth.Rule  // with its ID for Remove
+	Quota auth.Quota // without limits for Remove
+}
+
+// Difference is one setting that a step sets.
+type Difference struct {
+	Key  string `json:"key" doc:"key in the file"`
+	From string `json:"from,omitempty" doc:"the old value; missing for a new thing"`
+	To   string `json:"to" doc:"the new value"`
+}
+
+// Plan says how a cluster comes to match a file.
+type Plan struct {
+	Steps []Step   // in the order in which they must be made
+	Extra []Thing  // what the file lacks, and what only prune would remove
+	Notes []string // about consumers that stay although the file lacks them
+}
+
+// Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file lack. The error is
+// Mistakes, and has all changes that are not possible.
+//
+// Streams and consumers come before rules, so the user needs only the rights that it has now. A quota is set before the rules give its
+// clients more rights, and is removed last. A quota that only grows comes first, since new streams may need it.
+func Make(want *File, now *State, prune bool) (*Plan, error) {
+	p := &planner{want: want, now: now, prune: prune}
+	streams, captured := p.streams()
+	consumers, oldConsumers := p.consumers(streams, captured)
+	rules := p.rules()
+	raised, quotas, oldQuotas := p.quotas()
+	if len(p.mistakes) > 0 {
+		return nil, p.mistakes
+	}
+	return &Plan{Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas), Extra: p.extra, Notes: p.notes}, nil
+}
+
+// Lacking returns the streams and consumers that Make would remove with prune.
+func Lacking(want *File, now *State) []Thing {
+	p := &planner{want: want, now: now}
+	p.consumers(p.streams())
+	return p.extra
+}
+
+type planner struct {
+	want     *File
+	now      *State
+	prune    bool
+	extra    []Thing
+	notes    []string
+	mistakes Mistakes
+}
+
+func (p *planner) refuse(t Thing, format string, args ...any) {
+	p.mistakes = append(p.mistakes, t.String()+" "+fmt.Sprintf(format, args...))
+}
+
+// removes decides whether a thing goes that the file lacks.
+func (p *planner) removes(t Thing) bool {
+	if !p.want.Has[t.Kind] || p.now.Keep[t] {
+		return false
+	}
+	if !p.prune {
+		p.extra = append(p.extra, t)
+	}
+	return p.prune
+}
+
+// compare returns the fields that differ, and their paths. old is nil for a new thing.
+func compare(old, next []field) (all []Difference, paths []string) {
+	text := func(f field) string { return cmp.Or(strings.Join(f.texts(), ", "), f.unset, none) }
+	for i, f := range next {
+		switch {
+		case old == nil && len(f.texts()) > 0:
+			all = append(all, Difference{Key: f.key, To: text(f)})
+		case old != nil && !slices.Equal(old[i].texts(), f.texts()):
+			all = append(all, Difference{f.key, text(old[i]), text(f)})
+			if !slices.Contains(paths, f.path) {
+				paths = append(paths, f.path)
+			}
+		}
+	}
+	return all, paths
+}
+
+// streams returns the steps for streams, and the subjects that each stream captures after them.
+func (p *planner) streams() (steps []Step, captured map[string][]string) {
+	old, captured := map[string]*adminv1.Stream{}, map[string][]string{}
+	for _, st := range p.now.Streams {
+		old[st.Name], captured[st.Name] = st, st.Subjects
+	}
+	for _, s := range p.want.Streams {
+		step := Step{Action: Create, Thing: Thing{KindStream, s.Name}, Stream: s.message()}
+		step.Differences, _ = compare(nil, s.fields())
+		if st := old[s.Name]; st != nil {
+			step = p.changeStream(st, s)
+		}
+		if len(step.Differences) > 0 {
+			steps = append(steps, step)
+		}
+		delete(old, s.Name)
+	}
+	for _, st := range p.now.Streams {
+		if t := (Thing{KindStream, st.Name}); old[st.Name] != nil && foreignStream(st) == "" && p.removes(t) {
+			steps = append(steps, Step{Action: Remove, Thing: t, OldStream: st, Consumers: p.consumersIn(st.Name)})
+		}
+	}
+	return p.orderStreams(steps, captured), captured
+}
+
+func (p *planner) consumersIn(stream string) (names []string) {
+	for _, c := range p.now.Consumers {
+		if slices.Contains(c.Streams, stream) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+func (p *planner) changeStream(st *adminv1.Stream, s Stream) Step {
+	has := streamOf(st)
+	s.Partitions, s.Replicas = cmp.Or(s.Partitions, has.Partitions), cmp.Or(s.Replicas, has.Replicas)
+	if slices.Equal(slices.Sorted(slices.Values(s.Filters())), slices.Sorted(slices.Values(has.Subjects))) {
+		s.Subjects = has.Subjects
+	}
+	step := Step{Action: Change, Thing: Thing{KindStream, s.Name}, Stream: s.message(), OldStream: st}
+	step.Differences, step.Mask = compare(has.fields(), s.fields())
+	step.Stream.Etag = st.Etag
+	const anew = "create another stream, and copy the records there"
+	for _, d := range step.Differences {
+		switch {
+		case st.Restoring && d.Key != "replicas":
+			p.refuse(step.Thing, "cannot change %s from %s to %s: %s", d.Key, d.From, d.To, foreignStream(st))
+		case d.Key == "sealed" && has.Sealed:
+			p.refuse(step.Thing, "is sealed, which cannot be undone: add `sealed: true`")
+		case has.Sealed && d.Key != "replicas" && !strings.HasPrefix(d.Key, "tier_"):
+			p.refuse(step.Thing, "cannot change %s from %s to %s: it is sealed", d.Key, d.From, d.To)
+		case d.Key == "partitions" && s.Partitions < has.Partitions:
+			p.refuse(step.Thing, "has %s partitions, and cannot have fewer: %s", d.From, anew)
+		case d.Key == "partitions" && has.KeepLatest > 0:
+			p.refuse(step.Thing, "keeps the newest records of each key, so it cannot get more partitions: %s", anew)
+		case d.Key == "keep_latest" && (has.KeepLatest == 0 || s.KeepLatest == 0):
+			p.refuse(step.Thing, "cannot change keep_latest from %s to %s: %s", d.From, d.To, anew)
+		}
+	}
+	return step
+}
+
+// orderStreams orders steps so that a stream gives up a subject before another one captures it. It updates captured.
+func (p *planner) orderStreams(steps []Step, captured map[string][]string) (ordered []Step) {
+	// holder returns the first other stream that captures a subject of the step.
+	holder := func(s *Step) (first string) {
+		for name, subjects := range captured {
+			if name != s.Name && (first == "" || name < first) && overlap(subjects, s.Stream.GetSubjects()...) {
+				first = name
+			}
+		}
+		return first
+	}
+	for i := range steps {
+		steps[i].Follows = holder(&steps[i]) != ""
+	}
+	for len(steps) > 0 {
+		i := slices.IndexFunc(steps, func(s Step) bool { return holder(&s) == "" })
+		if i < 0 {
+			break
+		}
+		captured[steps[i].Name] = steps[i].Stream.GetSubjects()
+		ordered, steps = append(ordered, steps[i]), slices.Delete(steps, i, i+1)
+	}
+	for _, s := range steps {
+		other, todo := holder(&s), "give one of them other subjects"
+		if slices.ContainsFunc(steps, func(s Step) bool { return s.Name == other }) {
+			todo = "apply a file in which " + other + " has given it up first"
+		}
+		p.refuse(s.Thing, "would capture a subject that stream %s captures: %s", other, todo)
+	}
+	for _, s := range steps {
+		captured[s.Name] = s.Stream.Subjects // so that its consumers cause no more mistakes
+	}
+	return ordered
+}
+
+// consumers returns the steps for consumers. The other arguments are the results of streams.
+func (p *planner) consumers(streams []Step, captured map[string][]string) (steps, removals []Step) {
+	stays := func(stream string) bool {
+		return !slices.ContainsFunc(streams, func(s Step) bool { return s.Action == Remove && s.Name == stream })
+	}
+	var before, subjects []string
+	for _, st := range p.now.Streams {
+		before = append(before, st.Subjects...)
+	}
+	for _, some := range captured {
+		subjects = append(subjects, some...)
+	}
+	old := map[string][]*adminv1.Consumer{} // teams may use one name in different streams
+	for _, c := range p.now.Consumers {
+		if slices.ContainsFunc(c.Streams, stays) { // otherwise it goes with its streams
+			old[c.Name] = append(old[c.Name], c)
+		}
+	}
+	wanted := map[string][]string{} // filters, by name
+	for _, c := range p.want.Consumers {
+		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
+		step.Differences, _ = compare(nil, c.fields())
+		old[c.Name] = slices.DeleteFunc(old[c.Name], func(has *adminv1.Consumer) bool {
+			if !shareStream(captured, c.Filter, has.Filters) {
+				return false
+			}
+			step = p.changeConsumer(has, c)
+			step.Differences = append(step.Differences, p.newStreams(has, c.Filter, captured)...)
+			return true
+		})
+		twice := shareStream(captured, c.Filter, wanted[c.Name])
+		wanted[c.Name] = append(wanted[c.Name], c.Filter)
+		switch {
+		case twice:
+			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: give one of them another name")
+		case c.DeadLetter != "" && overlap(before, c.DeadLetter) && !overlap(subjects, c.DeadLetter):
+			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
+		case len(step.Differences) == 0:
+		case !overlap(subjects, c.Filter):
+			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", c.Filter)
+		case c.DeadLetter != "" && !overlap(subjects, c.DeadLetter):
+			p.refuse(step.Thing, "publishes dead letters as %s, but no stream captures that: add a stream", c.DeadLetter)
+		default:
+			steps = append(steps, step)
+		}
+	}
+	for _, c := range p.now.Consumers {
+		// The cluster removes a consumer by its name, and so all that have the name.
+		t, all := Thing{KindConsumer, c.Name}, old[c.Name]
+		switch {
+		case !slices.Contains(all, c) || p.now.foreignConsumer(c) != "":
+		case wanted[c.Name] != nil || slices.ContainsFunc(all, func(c *adminv1.Consumer) bool { return p.now.foreignConsumer(c) != "" }):
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, c.Filters[0]))
+		case c == all[0] && p.removes(t):
+			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
+		}
+	}
+	return steps, removals
+}
+
+// shareStream reports whether filter and one of others match subjects of the same stream. Two consumers with one name are then the same.
+func shareStream(captured map[string][]string, filter string, others []string) bool {
+	for _, subjects := range captured {
+		if overlap(subjects, filter) && overlap(subjects, others...) {
+			return true
+		}
+	}
+	return slices.Contains(others, filter)
+}
+
+// newStreams returns a difference if a consumer is not yet in all streams that its filter matches. Each stream has its own copy of the settings, and a
+// program that joins there first would make one with the defaults.
+func (p *planner) newStreams(old *adminv1.Consumer, filter string, captured map[string][]string) []Difference {
+	var more []string
+	for name, subjects := range captured {
+		restoring := slices.ContainsFunc(p.now.Streams, func(st *adminv1.Stream) bool { return st.Name == name && st.Restoring })
+		if overlap(subjects, filter) && !restoring && !slices.Contains(old.Streams, name) {
+			more = append(more, name)
+		}
+	}
+	if len(more) == 0 {
+		return nil
+	}
+	slices.Sort(more)
+	return []Difference{{"streams", strings.Join(old.Streams, ", "), strings.Join(slices.Concat(old.Streams, more), ", ")}}
+}
+
+func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
+	has := consumerOf(old)
+	has.FromNext = c.FromNext
+	step := Step{Action: Change, Thing: Thing{KindConsumer, c.Name}, Consumer: c, OldConsumer: old}
+	step.Differences, _ = compare(has.fields(), c.fields())
+	for _, d := range step.Differences {
+		// A consumer has passed over the records that its filter leaves out. A join without any setting keeps the old expire.
+		if d.Key == "kind" || d.Key == "filter" || d.Key == "expire" && c.Expire == 0 && !c.Queue {
+			p.refuse(step.Thing, "cannot change %s from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`", d.Key, d.From, d.To, c.Name)
+		}
+	}
+	if old.SettingsDiffer {
+		step.Differences = append(step.Differences, Difference{"settings", "not the same in all partitions", "those of the file"})
+	}
+	return step
+}
+
+// quotas returns the steps for quotas: those that only raise limits, the other ones that set limits, and those that remove a quota.
+func (p *planner) quotas() (raised, set, removals []Step) {
+	old := map[string]*auth.Quota{}
+	for _, q := range p.now.Quotas {
+		old[q.Who] = &q
+	}
+	for _, q := range p.want.Quotas {
+		step, has := Step{Action: Create, Thing: Thing{KindQuota, q.Who}, Quota: q}, old[q.Who]
+		step.Differences, _ = compare(nil, quotaFields(&q))
+		if delete(old, q.Who); has != nil {
+			step.Action = Change
+			step.Differences, _ = compare(quotaFields(has), quotaFields(&q))
+		}
+		switch {
+		case len(step.Differences) == 0:
+		case has != nil && onlyRaises(has.Limits, q.Limits):
+			raised = append(raised, step)
+		default:
+			set = append(set, step)
+		}
+	}
+	for _, q := range p.now.Quotas {
+		if t := (Thing{KindQuota, q.Who}); old[q.Who] != nil && p.removes(t) {
+			removals = append(removals, Step{Action: Remove, Thing: t, Quota: auth.Quota{Who: q.Who}})
+		}
+	}
+	if all := slices.Concat(raised, set, removals); len(all) > 0 && len(p.now.Rules) == 0 {
+		p.refuse(all[0].Thing, "differs, but quotas need the right admin on >: remove the section quotas, or let an administrator apply the file")
+	}
+	return raised, set, removals
+}
+
+// OverQuota returns the first step that creates a stream beyond a quota of the user, and the limit at that time. It returns nil if there is none.
+func OverQuota(steps []Step, q *adminv1.Quota) (over *Step, limit uint64) {
+	used, limit := q.Used.GetStreams(), q.Limits.GetStreams()
+	for i, s := range steps {
+		switch {
+		case s.Thing == Thing{KindQuota, q.Who}:
+			limit = s.Quota.Limits[auth.Streams]
+		case s.Kind == KindStream && s.Action == Remove && used > 0:
+			used--
+		case s.Kind == KindStream && s.Action == Create:
+			if used++; limit > 0 && used > limit {
+				return &steps[i], limit
+			}
+		}
+	}
+	return nil, 0
+}
+
+// onlyRaises reports whether next has the same limits as old, and none of them is lower.
+func onlyRaises(old, next auth.Amounts) bool {
+	for l := range old {
+		if (old[l] == 0) != (next[l] == 0) || next[l] < old[l] {
+			return false
+		}
+	}
+	return true
+}

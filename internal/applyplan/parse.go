@@ -1,0 +1,290 @@
+package applyplan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml/ast"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/spelling"
+	"github.com/tidewire/tidewire/internal/yamlfile"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// MaxFileBytes is the size of the largest file that Parse reads.
+const MaxFileBytes = 4 << 20
+
+var sections = []string{"streams", "consumers", "rules", "quotas"}
+
+// Parse reads a file. name is for messages. The error is Mistakes, and has all wrong keys and values, each with its line.
+func Parse(name string, b []byte) (*File, error) {
+	if len(b) > MaxFileBytes {
+		return nil, Mistakes{fmt.Sprintf("%s: it is larger than %s: is it the right file?", name, config.BytesText(MaxFileBytes))}
+	}
+	var documents []ast.Node
+	b, bad := yamlfile.Text(b)
+	if bad == nil {
+		b, bad = tidy(b)
+	}
+	if bad == nil {
+		documents, bad = yamlfile.Parse(b)
+	}
+	r := &reader{name: name, file: &File{Has: map[Kind]bool{}}}
+	switch {
+	case bad != nil:
+		r.report(bad)
+	case len(documents) > 1:
+		r.wrong(documents[1], "a second document begins: remove the ---, and write each section once")
+	case len(documents) == 1:
+		r.known(documents[0], "the file", sections, r.section)
+	}
+	if len(r.mistakes) == 0 && len(r.file.Has) == 0 {
+		r.report(&yamlfile.Mistake{What: "it has none of the sections " + strings.Join(sections, ", ") + ": `tidewire export` writes a file to begin with"})
+	}
+	if len(r.mistakes) > 0 {
+		return nil, r.mistakes
+	}
+	return r.file, nil
+}
+
+// reader collects the contents and the mistakes of a file.
+type reader struct {
+	name     string
+	file     *File
+	mistakes Mistakes
+}
+
+func (r *reader) report(m *yamlfile.Mistake) {
+	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", creds.HideTokens(m.What))))
+}
+
+func (r *reader) wrong(at ast.Node, format string, args ...any) {
+	r.report(&yamlfile.Mistake{Line: lineOf(at), What: fmt.Sprintf(format, args...)})
+}
+
+func lineOf(n ast.Node) int {
+	if n == nil || n.GetToken() == nil || n.GetToken().Position == nil {
+		return 0
+	}
+	return n.GetToken().Position.Line
+}
+
+func isEmpty(n ast.Node) bool {
+	_, null := n.(*ast.NullNode)
+	return null || n == nil
+}
+
+// pairs calls visit for each key of a mapping. normal returns the key that a text stands for.
+func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string, visit func(key string, pair *ast.MappingValueNode)) {
+	var all []*ast.MappingValueNode
+	switch n := n.(type) {
+	case nil, *ast.NullNode:
+	case *ast.MappingNode:
+		all = n.Values
+	case *ast.MappingValueNode:
+		all = append(all, n)
+	default:
+		r.wrong(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
+	}
+	lines := map[string]int{}
+	for _, pair := range all {
+		key, ok := yamlfile.Scalar(pair.Key)
+		key = normal(key)
+		switch first, twice := lines[key]; {
+		case !ok:
+			r.wrong(pair.Key, "a key is %s: write a word, if necessary in quotes", yamlfile.Describe(pair.Key))
+		case twice:
+			r.wrong(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
+		default:
+			lines[key] = lineOf(pair.Key)
+			visit(key, pair)
+		}
+	}
+}
+
+// known calls visit for each key of a mapping that is one of keys, and reports the others. A key may be spelt like its flag, with a hyphen.
+func (r *reader) known(n ast.Node, what string, keys []string, visit func(key string, value ast.Node)) {
+	normal := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
+	r.pairs(n, what, "`"+keys[0]+": …`", normal, func(key string, pair *ast.MappingValueNode) {
+		switch near := spelling.Nearest(key[:min(len(key), 100)], keys); {
+		case slices.Contains(keys, key):
+			visit(key, pair.Value)
+		case near != "":
+			r.wrong(pair.Key, "%s has the unknown key %.100q: did you mean %s?", what, key, near)
+		default:
+			r.wrong(pair.Key, "%s has the unknown key %.100q: the keys are %s", what, key, strings.Join(keys, ", "))
+		}
+	})
+}
+
+func (r *reader) section(section string, n ast.Node) {
+	kind := Kind(strings.TrimSuffix(section, "s"))
+	r.file.Has[kind] = true
+	if kind == KindRule {
+		r.rules(n)
+		return
+	}
+	add := map[Kind]func(string, ast.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
+	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair *ast.MappingValueNode) {
+		before := len(r.mistakes)
+		if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
+			r.wrong(pair.Key, "%s %s: %v", kind, name, err)
+		}
+	})
+}
+
+// settings reads a mapping into fields.
+func (r *reader) settings(n ast.Node, what string, fields []field) {
+	var keys []string
+	for _, f := range fields {
+		keys = append(keys, f.key)
+	}
+	r.known(n, what, keys, func(key string, value ast.Node) {
+		f, values := fields[slices.Index(keys, key)], []ast.Node{value}
+		if list, ok := value.(*ast.SequenceNode); ok && f.list {
+			values = list.Values
+		}
+		if isEmpty(value) || len(values) == 0 {
+			r.wrong(value, "%s: %s has no value: give one, or remove the line", what, key)
+			return
+		}
+		for _, v := range values {
+			if text, ok := yamlfile.Scalar(v); !ok {
+				r.wrong(v, "%s: %s has %s in place of a single value", what, key, describe(v))
+			} else if err := f.set(text); err != nil {
+				r.wrong(v, "%s: %s: %v", what, key, err)
+			}
+		}
+	})
+}
+
+func describe(n ast.Node) string {
+	if isEmpty(n) {
+		return "nothing"
+	}
+	return yamlfile.Describe(n)
+}
+
+func (r *reader) stream(name string, n ast.Node) error {
+	s := Stream{Name: name}
+	r.settings(n, "stream "+name, s.fields())
+	if slices.Equal(s.Subjects, (&Stream{Name: name}).Filters()) {
+		s.Subjects = nil
+	}
+	r.file.Streams = append(r.file.Streams, s)
+	if s.IDWindow > 0 && s.IDWindow < wire.MinIDWindow {
+		return errors.New("id_window is below 2m, for which every stream remembers ids")
+	}
+	if s.KeepLatest > 0 && (s.TierAfter > 0 || s.TierBytes > 0) {
+		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
+	}
+	return cmp.Or(creds.NoTokenInStream(name, s.Subjects), wire.ValidStreamName(name))
+}
+
+// consumers reads one consumer, or a list of consumers with the same name.
+func (r *reader) consumers(name string, n ast.Node) (err error) {
+	list, ok := n.(*ast.SequenceNode)
+	if !ok || len(list.Values) == 0 {
+		return r.consumer(name, n)
+	}
+	for _, item := range list.Values {
+		err = cmp.Or(err, r.consumer(name, item))
+	}
+	return err
+}
+
+func (r *reader) consumer(name string, n ast.Node) error {
+	c := Consumer{Name: name}
+	r.settings(n, "consumer "+name, c.fields())
+	switch {
+	case c.Filter == "":
+		return errors.New("it has no filter: say which subjects it reads, such as `filter: orders.>`")
+	case !c.Queue && (c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""):
+		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, or remove them")
+	case c.DeadLetter != "" && wire.Match(c.Filter, c.DeadLetter):
+		return errors.New("its filter matches dead_letter, so its dead letters would come back to it: choose another subject")
+	}
+	c.normal()
+	r.file.Consumers = append(r.file.Consumers, c)
+	return wire.ValidConsumerName(name)
+}
+
+func (r *reader) quota(who string, n ast.Node) error {
+	q := auth.Quota{Who: who}
+	r.settings(n, "quota "+who, quotaFields(&q))
+	r.file.Quotas = append(r.file.Quotas, q)
+	return q.Check()
+}
+
+const ruleForm = "write `- allow WHO RIGHTS SUBJECT`, `- deny WHO RIGHTS SUBJECT` or `- member WHO ROLE`"
+
+func (r *reader) rules(n ast.Node) {
+	list, ok := n.(*ast.SequenceNode)
+	if !ok {
+		if !isEmpty(n) {
+			r.wrong(n, "rules is %s, but must be a list: %s", yamlfile.Describe(n), ruleForm)
+		}
+		return
+	}
+	seen := map[string]bool{}
+	for _, item := range list.Values {
+		text, ok := yamlfile.Scalar(item)
+		if !ok {
+			r.wrong(item, "a rule is %s, but must be one line: %s", yamlfile.Describe(item), ruleForm)
+			continue
+		}
+		rule, err := parseRule(text)
+		if err != nil {
+			r.wrong(item, "%v", err)
+		} else if text = RuleText(rule); !seen[text] { // a rule says the same if it is there twice
+			seen[text] = true
+			r.file.Rules = append(r.file.Rules, rule)
+		}
+	}
+}
+
+// parseRule reads the arguments of `tidewire acl`. A word may have the quotes that it needs in a shell.
+func parseRule(text string) (auth.Rule, error) {
+	words := strings.FieldsFunc(text, func(c rune) bool { return c == ' ' })
+	for i := range words {
+		words[i] = unquote(words[i])
+	}
+	var r auth.Rule
+	if len(words) > 0 {
+		r.Effect = auth.Effect(strings.ToLower(words[0]))
+	}
+	switch last := len(words) - 1; {
+	case r.Effect == auth.Member && last == 2:
+		r.Who, r.Role = words[1], words[2]
+	case r.Effect != auth.Member && last >= 3:
+		r.Who, r.Subject = words[1], words[last]
+		for right := range strings.SplitSeq(strings.Join(words[2:last], " "), ",") {
+			r.Rights = append(r.Rights, auth.Right(strings.ToLower(strings.TrimSpace(right))))
+		}
+	default:
+		return r, fmt.Errorf("%.200q is not a rule: %s", text, ruleForm)
+	}
+	for _, w := range []string{r.Who, r.Role, r.Subject} {
+		if strings.HasPrefix(w, "“") || strings.HasPrefix(w, "‘") || strings.HasPrefix(w, "„") {
+			return r, fmt.Errorf("%.200q has the quotes of a word processor: remove them", w)
+		}
+	}
+	if err := creds.NoToken(text); err != nil { // Check does not recognise one in lower case
+		return r, err
+	}
+	return r.Normal(), r.Check()
+}
+
+func unquote(word string) string {
+	if n := len(word); n > 2 && (word[0] == '\'' || word[0] == '"') && word[n-1] == word[0] {
+		return word[1 : n-1]
+	}
+	return word
+}

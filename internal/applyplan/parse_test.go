@@ -1,0 +1,148 @@
+//go:build !race
+
+package applyplan
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// sample is as File.Text writes it.
+const sample = `streams:
+  orders:
+    subjects: ["*.new", orders]
+    partitions: 4
+    max_age: 7d
+    max_bytes: 10GB
+    max_records: 1000
+  "007":
+    subjects: [">"]
+    sealed: true
+
+consumers:
+  mail:
+    kind: queue
+    filter: ">"
+    backoff: [1s, 1m]
+
+rules:
+  - allow * publish,read >
+  - member alice shop
+
+quotas:
+  shop:
+    publish_bytes: 1MiB
+`
+
+func replaced(pairs ...string) string { return strings.NewReplacer(pairs...).Replace(sample) }
+
+func inUTF16(s string) string {
+	var b []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + s)) {
+		b = append(b, byte(unit), byte(unit>>8))
+	}
+	return string(b)
+}
+
+var spellings = map[string]string{
+	"as written":         sample,
+	"BOM and CRLF":       "\ufeff" + replaced("\n", "\r\n"),
+	"CR":                 replaced("\n", "\r"),
+	"some CRLF":          replaced("7d\n", "7d\r\n"),
+	"UTF-16":             inUTF16(replaced("\n", "\r\n")),
+	"tabs":               replaced("  ", "\t", ": ", ":\t"),
+	"comments":           "# ours\n---\n" + replaced("\n", " # it's *, [\n"),
+	"no last newline":    strings.TrimSpace(sample),
+	"units":              replaced("10GB", "10 GB", "1000", "1_000", "7d", "1 week", "1MiB", "1 MiB/s", "true", "yes"),
+	"bare wildcards":     replaced(`"`, ""),
+	"lists in lines":     replaced(`["*.new", orders]`, "\n    - *.new\n    - orders", `[">"]`, "\n      - >"),
+	"list over lines":    replaced(`["*.new", orders]`, "[\n      *.new,\n      orders\n    ]"),
+	"one subject":        replaced(`[">"]`, ">"),
+	"keys like flags":    replaced("max_age", "max-age", "quotas", "Quotas"),
+	"defaults":           replaced("kind: queue", "kind: queue\n    ack_wait: 30s\n    expire: none\n    max_deliveries: 0"),
+	"rule as in a shell": replaced("allow * publish,read >", "Allow  '*' read, publish '>'"),
+	"a rule twice":       replaced("  - member alice shop", "  - member alice shop\n  - member alice shop"),
+	"JSON": `{"streams": {"orders": {"subjects": ["*.new", "orders"], "partitions": 4, "max_age": "7d", "max_bytes": 1e10, "max_records": 1000},
+		"007": {"subjects": [">"], "sealed": true}}, "consumers": {"mail": {"kind": "queue", "filter": ">", "backoff": ["1s", "1m"]}},
+		"rules": ["allow * publish,read >", "member alice shop"], "quotas":{"shop":{"publish_bytes":1048576}}}`,
+}
+
+func TestSpellings(t *testing.T) {
+	for name, text := range spellings {
+		if f, err := Parse("f", []byte(text)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		} else if f.Text() != sample {
+			t.Errorf("%s reads as\n%s", name, f.Text())
+		}
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	token := "tw_GRZ5W2QK_" + strings.Repeat("A", 26)
+	for text, says := range map[string]string{
+		"# nothing":            "f: it has none of the sections",
+		"stream:":              `f:1: the file has the unknown key "stream": did you mean streams?`,
+		"streams:\n  a:\n  a:": `f:3: streams already has "a" in line 2`,
+		"rules:\nrules:":       `f:2: the file already has "rules" in line 1`,
+		"streams:\n  a:\n    max-age: 1d\n    max_age:":  `f:4: stream a already has "max_age" in line 3`,
+		"streams:\n  a:\n    max_age:\n  b:":             "f:3: stream a: max_age has no value",
+		"streams:\n  a:\n  max_age: 7d":                  "f:3: stream max_age is a single value",
+		"streams:\n  - name: a":                          "f:2: streams is a list",
+		"streams:\n  a:\n\tmax_age: 7d":                  "f:3: a tab indents this line",
+		"streams: {a: {max_age: 7}}":                     "has no unit",
+		"streams: {a: {max_age: 1us}}":                   "whole milliseconds",
+		"streams: {a: {max_records: 500.000}}":           "may mean 500000 or 500",
+		"streams: {a: {partitions: 0}}":                  "0 is not 1 to",
+		"streams: {a: {subjects: []}}":                   "has no value",
+		"streams:\n  a:\n    subjects: a, b":             "write a list of subjects as [a, b]",
+		"streams:\n  a:\n    subjects: “a”":              "has quotes",
+		"streams: {a: {keep_latest: 1, tier_after: 1d}}": "keep_latest excludes",
+		"streams: {a: &x {}, b: *x}":                     "anchor",
+		"streams: {\"a\\e\": }":                          `a\x1b`,
+		"streams:\n---\nrules:":                          "f:3: a second document",
+		"streams: \xff":                                  "f:1: it is not text in UTF-8",
+		"consumers: {a: }":                               "it has no filter",
+		"consumers: {a: {filter: a, ack_wait: 1s}}":      "add `kind: queue`",
+		"consumers: {a: {filter: a, kind: work}}":        "neither positions nor queue",
+		"rules:\n- allow a read":                         "f:2: \"allow a read\" is not a rule",
+		"rules:\n- allow a write b":                      `"write" is not a right`,
+		"rules:\n- allow a read b c":                     `"read b" is not a right`,
+		"rules:\n- allow “a” read b":                     "quotes of a word processor",
+		"rules:\n- who: a":                               "must be one line",
+		"rules:\n- allow " + token + " read":             `"allow (a token) read" is not a rule`,
+		"quotas: {a: }":                                  "it has no limit",
+		"quotas:\n  *:\n    streams: 1":                  "name a client or a role",
+	} {
+		if _, err := Parse("f", []byte(text)); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%q: %v, want %q", text, err, says)
+		}
+	}
+}
+
+// FuzzParse: what Parse accepts, it reads again from File.Text as the same file.
+func FuzzParse(f *testing.F) {
+	for _, text := range spellings {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		file, err := Parse("f", b)
+		if err != nil {
+			return
+		}
+		again, err := Parse("f", []byte(file.Text()))
+		if err != nil || again.Text() != file.Text() {
+			t.Fatalf("%v:\n%s", err, file.Text())
+		}
+	})
+}
+
+func TestTokenInPlaceOfARight(t *testing.T) {
+	token := creds.NewToken(creds.Fingerprint{}).String()
+	_, err := Parse("f", []byte("rules:\n- allow shop "+token+" a"))
+	if err == nil || strings.Contains(err.Error(), strings.ToLower(token[len(token)-20:])) || !strings.Contains(err.Error(), "a token") {
+		t.Errorf("got %v, want a refusal without the token", err)
+	}
+}

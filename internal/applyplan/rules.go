@@ -1,0 +1,169 @@
+package applyplan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// rules returns the steps for rules.
+func (p *planner) rules() (steps []Step) {
+	if !p.want.Has[KindRule] {
+		return nil
+	}
+	if len(p.now.Rules) == 0 {
+		p.mistakes = append(p.mistakes, "rules need the right admin on >: remove the section rules, or let an administrator apply the file")
+		return nil
+	}
+	next, had, wanted := slices.Clone(p.want.Rules), map[string]bool{}, map[string]bool{}
+	for _, r := range p.want.Rules {
+		wanted[RuleText(r)] = true
+	}
+	for _, r := range p.now.Rules {
+		t := Thing{KindRule, RuleText(r)}
+		switch had[t.Name] = true; {
+		case wanted[t.Name]:
+		case p.removes(t):
+			steps = append(steps, Step{Action: Remove, Thing: t, Rule: r})
+		default:
+			next = append(next, r)
+		}
+	}
+	for _, r := range p.want.Rules {
+		if t := (Thing{KindRule, RuleText(r)}); !had[t.Name] {
+			steps = append(steps, Step{Action: Create, Thing: t, Rule: r})
+		}
+	}
+	var mistake string
+	switch {
+	case len(steps) == 0:
+		return nil
+	case len(next) > auth.MaxRules:
+		mistake = fmt.Sprintf("there would be %d rules, and the limit is %d: give a right to a role instead of to each client", len(next), auth.MaxRules)
+	case !auth.Administered(next):
+		mistake = "with these rules nobody could change the rules any more: allow somebody admin on >, and do not deny it"
+	case p.now.User != "" && !auth.Administers(next, p.now.User):
+		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your right admin on >, or let another administrator apply the file", p.now.User)
+	default:
+		if ordered, ok := orderRules(steps, p.now.Rules, next, p.now.User); ok {
+			return ordered
+		}
+		mistake = "in every order that was tried, these changes of rules give a client too many rights for a moment, lock you out, or need too many rules: apply them in two parts"
+	}
+	p.mistakes = append(p.mistakes, mistake)
+	return nil
+}
+
+// orderRules orders the steps that turn the rules old into next. The admin API changes one rule at a time, so clients see each state in
+// between. In each of them, user can change the rules, and no client has a right that both old and next refuse. If it can, orderRules also
+// leaves each client the rights that both give. ok is false if it finds no such order.
+//
+// No fixed order does that, because a role brings both rules that allow and rules that deny. So orderRules tries each step.
+func orderRules(steps []Step, old, next []auth.Rule, user string) (ordered []Step, ok bool) {
+	rank := func(s Step) int {
+		i := slices.Index([]auth.Effect{auth.Deny, auth.Member, auth.Allow}, s.Rule.Effect)
+		if s.Action == Remove {
+			return 3 + (i+2)%3 // members, then rules that allow, then rules that deny
+		}
+		return i
+	}
+	slices.SortStableFunc(steps, func(a, b Step) int { return cmp.Compare(rank(a), rank(b)) })
+	t := &transition{old: old, next: next, both: slices.Concat(old, next), ends: map[string][2]grants{}}
+	for rules := old; len(steps) > 0; {
+		best := -1
+		for i := range steps {
+			after := steps[i].applyTo(rules)
+			if len(after) > auth.MaxRules || !auth.Administered(after) || user != "" && !auth.Administers(after, user) {
+				continue
+			}
+			wider, narrower := t.judge(after, steps[i].Rule.Who)
+			if !wider && (best < 0 || !narrower) {
+				best = i
+			}
+			if !wider && !narrower {
+				break
+			}
+		}
+		if best < 0 {
+			return nil, false
+		}
+		rules, ordered = steps[best].applyTo(rules), append(ordered, steps[best])
+		steps = slices.Delete(steps, best, best+1)
+	}
+	return ordered, true
+}
+
+// applyTo returns the rules after the step.
+func (s *Step) applyTo(rules []auth.Rule) []auth.Rule {
+	if s.Action == Create {
+		return append(slices.Clip(rules), s.Rule)
+	}
+	return slices.DeleteFunc(slices.Clone(rules), func(r auth.Rule) bool { return r.Same(&s.Rule) })
+}
+
+// transition compares states in between with the rules before and after all steps.
+type transition struct {
+	old, next, both []auth.Rule
+	ends            map[string][2]grants // of each name, by old and by next
+}
+
+// judge reports whether rules may give a name more rights than both ends do, or fewer. It looks at the names that a rule about who concerns.
+// It compares subjects only as texts, so it can report a danger that is none.
+func (t *transition) judge(rules []auth.Rule, who string) (wider, narrower bool) {
+	names := append(auth.Holders(t.both, who), who)
+	if who == auth.Everyone {
+		for _, r := range t.both {
+			names = append(names, r.Who)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if _, known := t.ends[name]; !known {
+			t.ends[name] = [2]grants{grantsOf(t.old, name), grantsOf(t.next, name)}
+		}
+		old, next, now := t.ends[name][0], t.ends[name][1], grantsOf(rules, name)
+		deniesOld, deniesNext := within(old.denied, now.denied), within(next.denied, now.denied)
+		for g := range now.allowed {
+			wider = wider || !(old.allowed[g] && deniesOld || next.allowed[g] && deniesNext)
+		}
+		for g := range now.denied {
+			narrower = narrower || !old.denied[g] && !next.denied[g]
+		}
+		narrower = narrower || !within(old.allowed, now.allowed) && !within(next.allowed, now.allowed)
+	}
+	return wider, narrower
+}
+
+type grant struct {
+	right   auth.Right
+	subject string
+}
+
+// grants is what the rules that concern a name allow and deny.
+type grants struct{ allowed, denied map[grant]bool }
+
+func grantsOf(rules []auth.Rule, name string) grants {
+	g := grants{map[grant]bool{}, map[grant]bool{}}
+	for _, r := range auth.Concerning(rules, name) {
+		into := g.allowed
+		if r.Effect == auth.Deny {
+			into = g.denied
+		}
+		for _, right := range r.Rights {
+			into[grant{right, r.Subject}] = true
+		}
+	}
+	return g
+}
+
+// within reports whether all has each of some.
+func within(some, all map[grant]bool) bool {
+	for g := range some {
+		if !all[g] {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,150 @@
+package applyplan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidewire/tidewire/auth"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// State is what a cluster has, as far as the user may see it.
+type State struct {
+	Streams   []*adminv1.Stream // without the deleted ones
+	Consumers []*adminv1.Consumer
+	Rules     []auth.Rule // empty if the user may not see them: a cluster always has a rule
+	Quotas    []auth.Quota
+
+	User string         // the name of the user; empty if it is not known, or if the node does not use the rules
+	Keep map[Thing]bool // what Make must not remove, because the user lacks the right
+}
+
+// Thing names a stream, consumer, rule or quota. The name of a rule is its RuleText.
+type Thing struct {
+	Kind Kind
+	Name string
+}
+
+func (t Thing) String() string { return string(t.Kind) + " " + t.Name }
+
+// Export returns the file that describes a cluster. It leaves out what a file cannot create, and has a note for each such thing.
+func Export(now *State) (f *File, notes []string) {
+	seesRules := len(now.Rules) > 0
+	f = &File{Has: map[Kind]bool{KindStream: true, KindConsumer: true, KindRule: seesRules, KindQuota: seesRules}}
+	for _, st := range now.Streams {
+		if why := foreignStream(st); why != "" {
+			notes = append(notes, fmt.Sprintf("stream %s is left out: %s", st.Name, why))
+			continue
+		}
+		s := streamOf(st)
+		f.Streams = append(f.Streams, s)
+		if st.KafkaCompactDelete && s.MaxAge == 0 && s.MaxBytes == 0 && s.MaxRecords == 0 { // a limit implies this policy
+			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
+		}
+	}
+	for _, c := range now.Consumers {
+		if why := now.foreignConsumer(c); why != "" {
+			notes = append(notes, fmt.Sprintf("consumer %s is left out: %s", c.Name, why))
+		} else {
+			f.Consumers = append(f.Consumers, consumerOf(c))
+		}
+	}
+	if !seesRules {
+		return f, append(notes, "the rules and quotas are left out: they need the right admin on >")
+	}
+	for _, r := range now.Rules {
+		f.Rules = append(f.Rules, r.Normal())
+	}
+	// The numbers of the rules depend on the order in which they were added, so they would order two equal clusters differently.
+	slices.SortFunc(f.Rules, func(a, b auth.Rule) int { return strings.Compare(RuleText(a), RuleText(b)) })
+	f.Quotas = now.Quotas
+	return f, notes
+}
+
+// foreignStream says why a file cannot create the stream, or returns "". Export leaves such a stream out, and Make does not remove it.
+func foreignStream(st *adminv1.Stream) string {
+	switch {
+	case st.Mirror != nil:
+		return "it is a mirror"
+	case st.Restoring:
+		return "it is being restored"
+	case st.NatsSettings != "":
+		return "it has settings of a NATS client"
+	}
+	return ""
+}
+
+// foreignConsumer is foreignStream for a consumer.
+func (now *State) foreignConsumer(c *adminv1.Consumer) string {
+	exported := func(filter string) bool {
+		return slices.ContainsFunc(now.Streams, func(st *adminv1.Stream) bool { return foreignStream(st) == "" && overlap(st.Subjects, filter) })
+	}
+	switch dead := c.Queue.GetDeadLetter(); {
+	case strings.HasSuffix(c.Name, ".redrive"):
+		return "it remembers the redrives of a queue"
+	case slices.ContainsFunc(c.Streams, func(stream string) bool { return strings.HasPrefix(c.Name, stream+".") }):
+		return "it has the name of a NATS consumer, STREAM.NAME"
+	case len(c.Filters) != 1:
+		return "it has several filters"
+	case !exported(c.Filters[0]):
+		return "no exported stream captures its filter"
+	case dead != "" && !exported(dead):
+		return "no exported stream captures its dead letters"
+	}
+	return ""
+}
+
+// overlap reports whether there is a subject that matches both one of some and one of others.
+func overlap(some []string, others ...string) bool {
+	return slices.ContainsFunc(some, func(a string) bool {
+		return slices.ContainsFunc(others, func(b string) bool { return wire.Overlap(a, b) })
+	})
+}
+
+// Reads reports whether a consumer of the file reads a stream, as it is or as the file has it.
+func (f *File) Reads(st *adminv1.Stream) bool {
+	subjects := slices.Concat(st.Subjects, st.FormerSubjects)
+	for _, s := range f.Streams {
+		if s.Name == st.Name {
+			subjects = append(subjects, s.Subjects...)
+		}
+	}
+	return slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return overlap(subjects, c.Filter) })
+}
+
+func streamOf(st *adminv1.Stream) Stream {
+	return Stream{Name: st.Name, Subjects: st.Subjects, Partitions: uint64(st.Partitions), Replicas: uint64(st.Replicas),
+		MaxAge: st.Retention.GetMaxAge().AsDuration(), MaxBytes: st.Retention.GetMaxBytes(), MaxRecords: st.Retention.GetMaxRecords(),
+		KeepLatest: uint64(st.KeepLatest), IDWindow: st.IdWindow.AsDuration(), TierAfter: st.Tiering.GetAfter().AsDuration(), TierBytes: st.Tiering.GetLocalBytes(), Sealed: st.Sealed}
+}
+
+// message converts a stream for the admin API.
+func (s *Stream) message() *adminv1.Stream {
+	limit := func(d time.Duration) *durationpb.Duration {
+		if d == 0 {
+			return nil
+		}
+		return durationpb.New(d)
+	}
+	st := &adminv1.Stream{Name: s.Name, Subjects: s.Filters(), Partitions: uint32(s.Partitions), Replicas: uint32(s.Replicas), KeepLatest: uint32(s.KeepLatest),
+		Retention: &adminv1.Retention{MaxAge: limit(s.MaxAge), MaxBytes: s.MaxBytes, MaxRecords: s.MaxRecords}, IdWindow: limit(s.IDWindow), Sealed: s.Sealed}
+	if s.TierAfter > 0 || s.TierBytes > 0 {
+		st.Tiering = &adminv1.Tiering{After: limit(s.TierAfter), LocalBytes: s.TierBytes}
+	}
+	return st
+}
+
+func consumerOf(c *adminv1.Consumer) Consumer {
+	out := Consumer{Name: c.Name, Queue: c.Queue != nil, Filter: strings.Join(c.Filters, " and "), AckWait: c.Queue.GetAckWait().AsDuration(),
+		MaxDeliveries: uint64(c.Queue.GetMaxDeliveries()), DeadLetter: c.Queue.GetDeadLetter(), Expire: c.Expire.AsDuration()}
+	for _, d := range c.Queue.GetBackoff() {
+		out.Backoff = append(out.Backoff, d.AsDuration())
+	}
+	out.normal()
+	return out
+}

@@ -1,0 +1,112 @@
+package applyplan
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// Text returns the file as YAML. Parse reads the same file from it.
+func (f *File) Text() string {
+	var b strings.Builder
+	section := func(kind Kind, entries int, empty string) {
+		if !f.Has[kind] {
+			return
+		}
+		if b.Len() > 0 {
+			b.WriteString("\n")
+		}
+		if entries > 0 {
+			empty = ""
+		}
+		fmt.Fprintf(&b, "%ss:%s\n", kind, empty)
+	}
+	section(KindStream, len(f.Streams), " {}")
+	for _, s := range f.Streams {
+		writeEntry(&b, s.Name, s.fields())
+	}
+	section(KindConsumer, len(f.Consumers), " {}")
+	for rest := f.Consumers; len(rest) > 0; {
+		var all [][]field
+		name := rest[0].Name
+		for ; len(rest) > 0 && rest[0].Name == name; rest = rest[1:] {
+			all = append(all, rest[0].fields())
+		}
+		writeEntry(&b, name, all...)
+	}
+	section(KindRule, len(f.Rules), " []")
+	for _, r := range f.Rules {
+		fmt.Fprintf(&b, "  - %s\n", quoteUnless(plainRule, RuleText(r)))
+	}
+	section(KindQuota, len(f.Quotas), " {}")
+	for _, q := range f.Quotas {
+		writeEntry(&b, q.Who, quotaFields(&q))
+	}
+	return b.String()
+}
+
+// writeEntry writes a name with its settings. Several things with one name become a list.
+func writeEntry(b *strings.Builder, name string, all ...[]field) {
+	if name = quoteUnless(plainName, name); keyword.MatchString(name) {
+		name = strconv.Quote(name)
+	}
+	fmt.Fprintf(b, "  %s:\n", name)
+	for _, fields := range all {
+		if len(all) == 1 {
+			writeFields(b, "    ", fields)
+		} else {
+			writeFields(b, "    - ", fields)
+		}
+	}
+}
+
+// writeFields writes the fields that have a value. indent begins the first line, and as many spaces begin the others.
+func writeFields(b *strings.Builder, indent string, fields []field) {
+	for _, f := range fields {
+		var values []string
+		for _, text := range f.texts() {
+			values = append(values, quoteUnless(plainValue, text))
+		}
+		switch {
+		case len(values) == 0:
+			continue
+		case f.list:
+			fmt.Fprintf(b, "%s%s: [%s]\n", indent, f.key, strings.Join(values, ", "))
+		default:
+			fmt.Fprintf(b, "%s%s: %s\n", indent, f.key, values[0])
+		}
+		indent = strings.Repeat(" ", len(indent))
+	}
+}
+
+// These match the texts that need no quotes, and the names that other programs would not read as texts.
+var (
+	plainName  = regexp.MustCompile(`^[A-Za-z][\w.@/-]*$`)
+	plainValue = regexp.MustCompile(`^\w[\w.*>/-]*$`)
+	plainRule  = regexp.MustCompile(`^[\w.*>@/, -]*$`)
+	keyword    = regexp.MustCompile(`(?i)^(true|false|yes|no|on|off|y|n)$`)
+)
+
+func quoteUnless(plain *regexp.Regexp, text string) string {
+	if plain.MatchString(text) && !strings.EqualFold(text, "null") {
+		return text
+	}
+	return strconv.Quote(text)
+}
+
+// RuleText returns a rule as a file has it.
+func RuleText(r auth.Rule) string {
+	words := []string{string(r.Effect), r.Who, auth.JoinRights(r.Rights), r.Subject}
+	if r.Effect == auth.Member {
+		words = []string{string(r.Effect), r.Who, r.Role}
+	}
+	for i, w := range words {
+		if unquote(w) != w {
+			words[i] = "'" + w + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,37 @@
+// Package importnames says what the consumer names and headers of other systems become in Tidewire. The doors and the mirror both use it, so that
+// a copy behaves as if its clients had come through a door.
+package importnames
+
+import (
+	"bytes"
+	"encoding/hex"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ConsumerName returns the name that a consumer of a stream has among all consumers of the cluster, where `tidewire consumer ls` shows it.
+func ConsumerName(stream, name string) string {
+	name = stream + "." + name
+	if wire.ValidConsumerName(name) == nil {
+		return name
+	}
+	id := wire.IDOf(name)
+	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
+}
+
+// PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.
+const PassedHeader = "Tidewire-Passed"
+
+// NATSHeaders returns the headers of a message, in their order. Their values refer to head. It leaves out lines that are no headers, and PassedHeader.
+func NATSHeaders(head []byte) (all []client.Header) {
+	_, rest, _ := bytes.Cut(head, []byte("\r\n"))
+	for len(rest) > 0 {
+		var line []byte
+		line, rest, _ = bytes.Cut(rest, []byte("\r\n"))
+		if name, value, ok := bytes.Cut(line, []byte(":")); ok && len(name) > 0 && string(name) != PassedHeader {
+			all = append(all, client.Header{Name: string(name), Value: bytes.TrimSpace(value)})
+		}
+	}
+	return all
+}
