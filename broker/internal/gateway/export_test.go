@@ -4,7 +4,7 @@ import (
 	"net"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/nats"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 )
 
 func (gw *Gateways) ConnectHere(id auth.Identity) (net.Conn, error) { return gw.connectHere(id) }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/nats"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/cluster"
 )
 

@@ -1,0 +1,256 @@
+package nats
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// apiPrefix begins the subjects of requests to JetStream. The answer is a message on the reply subject.
+const apiPrefix = "$JS.API."
+
+// nextPrefix begins the subjects of requests for records.
+const nextPrefix = apiPrefix + "CONSUMER.MSG.NEXT."
+
+// function is one function of the API. Those of a family stand together, each family in a file of its own.
+type function struct {
+	name string // how the subject goes on after apiPrefix
+	// args is how many tokens follow at least. The last argument has all further ones, with their dots.
+	args int
+	// answer is the type of the answer, without its common beginning. Empty: serve answers by itself.
+	answer string
+	// number is the err_code of errors that have none of their own.
+	number int
+	// serve returns what the answer has besides its type. Errors: *apiError, or any error of the node.
+	serve func(*call) (any, error)
+	// quick functions do not wait, so they run before the client's next operation is read.
+	quick bool
+	// anywhere functions do not need the leader of their stream.
+	anywhere bool
+}
+
+// functions has all functions by their names. init fills it, as the functions deliver messages, and streamOf looks here for those.
+var functions = make(map[string]*function)
+
+func init() {
+	for _, family := range [][]function{accountFunctions, streamFunctions, getFunctions, consumerFunctions} {
+		for i := range family {
+			functions[family[i].name] = &family[i]
+		}
+	}
+}
+
+// mostWords is how many tokens the name of a function has at most.
+const mostWords = 3
+
+var accountFunctions = []function{
+	{name: "INFO", answer: "account_info_response", serve: (*call).accountInfo},
+}
+
+// call is one request to the API.
+type call struct {
+	*conn
+	function *function
+	args     []string
+	body     []byte
+	reply    string
+	after    func() // is called after the answer; nil: nothing is
+}
+
+// jetstream serves what clients send to JetStream: requests, acks, and answers to flow control. Subscribers see them too.
+func (c *conn) jetstream(o *protocol.Operation) {
+	switch {
+	case bytes.HasPrefix(o.Subject, []byte(apiPrefix)):
+		c.show(o)
+		c.api(o)
+	case bytes.HasPrefix(o.Subject, []byte(ackPrefix)):
+		c.show(o)
+		c.atLeader(o, c.ack)
+	case bytes.HasPrefix(o.Subject, []byte(flowPrefix)):
+		c.show(o)
+		c.atLeader(o, c.flow)
+	default:
+		c.noResponders(o)
+	}
+}
+
+// show gives subscribers a message to JetStream, on the client's own node. With rules it has no reply subject: whoever knows the name of an inbox
+// can use it.
+func (c *conn) show(o *protocol.Operation) {
+	switch {
+	case c.inside:
+	case c.open && c.mayNameReply(o.Reply) == nil:
+		c.pass(o, o.Reply)
+	default:
+		c.pass(o, nil)
+	}
+}
+
+// functionOf returns the function that a subject names after apiPrefix, and the tokens that follow. It returns nil if there is none.
+func functionOf(name string) (*function, []string) {
+	words := strings.Split(name, ".")
+	for n := min(len(words), mostWords); n > 0; n-- {
+		if f := functions[strings.Join(words[:n], ".")]; f != nil {
+			return f, words[n:]
+		}
+	}
+	return nil, nil
+}
+
+// streamOf returns the stream that a message to JetStream names; empty if it names none.
+func streamOf(subject []byte) string {
+	if name, request := bytes.CutPrefix(subject, []byte(apiPrefix)); !request {
+		return protocol.StreamOf(subject, 2)
+	} else if _, args := functionOf(string(name)); len(args) > 0 {
+		return args[0]
+	}
+	return ""
+}
+
+// atLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
+func (c *conn) atLeader(o *protocol.Operation, serve func(*protocol.Operation) error) {
+	passed, err := c.elsewhere(protocol.StreamOf(o.Subject, 2), o)
+	if !passed && err == nil {
+		err = serve(o)
+	}
+	if err != nil {
+		c.noResponders(o)
+	}
+}
+
+// api serves a request to JetStream. Clients wait for seconds if there is no answer, so each request gets one.
+func (c *conn) api(o *protocol.Operation) {
+	name := string(o.Subject[len(apiPrefix):])
+	f, args := functionOf(name)
+	q := &call{conn: c, function: f, reply: string(o.Reply)}
+	switch {
+	case f == nil:
+		q.function = &function{answer: "error"}
+		q.respond(nil, jsapi.Refuse(400, 10003, "Tidewire does not have the function %s of JetStream", name))
+		return
+	case len(args) < f.args || f.args == 0 && len(args) > 0:
+		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
+		return
+	case f.args > 0 && len(args) > f.args:
+		args = append(args[:f.args-1:f.args-1], strings.Join(args[f.args-1:], "."))
+	}
+	if f.args > 0 && !f.anywhere {
+		stream, _, _ := strings.Cut(args[0], ".")
+		switch passed, err := c.elsewhere(stream, o); {
+		case passed:
+			return
+		case err != nil && bytes.HasPrefix(o.Subject, []byte(nextPrefix)):
+			q.later(0, q.askAgain)
+			return
+		case err != nil && f.answer == "": // the client would take JSON for a record
+			c.noResponders(o)
+			return
+		case err != nil:
+			q.respond(nil, err)
+			return
+		}
+	}
+	q.args = args
+	if f.quick {
+		q.body = o.Data
+		q.run()
+		return
+	}
+	q.body = bytes.Clone(o.Data)
+	q.later(len(q.body), q.run)
+}
+
+func (q *call) run() {
+	result, err := q.function.serve(q)
+	if q.function.answer != "" || err != nil {
+		q.respond(result, err)
+	}
+	if q.after != nil {
+		q.after()
+	}
+}
+
+// respond sends the answer to the client.
+func (q *call) respond(result any, err error) {
+	if err != nil {
+		e := q.server.apiErrorOf(err, q.function.number)
+		if q.leftWith(e) {
+			return
+		}
+		result = jsapi.Failure{Error: e}
+		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
+	}
+	b, err := jsapi.Answer(q.function.answer, result)
+	if err != nil {
+		q.log.Error("an answer cannot be encoded", zap.String("function", q.function.name), zap.Error(err))
+		return
+	}
+	q.send(q.reply, nil, b)
+}
+
+// decode reads the request's JSON. An empty request is an empty object.
+func (q *call) decode(into any) error {
+	if len(bytes.TrimSpace(q.body)) == 0 {
+		return nil
+	}
+	if err := json.Unmarshal(q.body, into); err != nil {
+		return jsapi.Refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	return nil
+}
+
+// accountInfo serves INFO. nats.js and the key-value clients ask it first.
+func (q *call) accountInfo() (any, error) {
+	ctx, cancel := context.WithTimeout(q.server.ctx, time.Second) // a stream without a leader must not hold up the answer
+	defer cancel()
+	streams, consumers, bytes := q.listed(""), 0, int64(0)
+	for _, st := range streams {
+		consumers += q.server.countConsumers(ctx, st)
+		if log, err := q.server.node.Log(st.ID, 0); err == nil { // otherwise other nodes have the stream
+			_, _, size := log.Bounds()
+			bytes += size
+		}
+	}
+	return jsapi.AccountOf(len(streams), consumers, uint64(bytes)), nil
+}
+
+// mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
+const mostCalls = 64
+
+// later runs f in another goroutine, or refuses the request if there is no room for it. f decodes so many bytes of JSON.
+func (q *call) later(bytes int, f func()) {
+	size := int64(callBytes + jsonFactor*bytes)
+	if err := q.transit.Take(size); err != nil {
+		if q.function.answer == "" { // the client would take JSON for a record
+			q.send(q.reply, protocol.Status("500 "+err.Error()), nil)
+		} else {
+			q.respond(nil, err)
+		}
+		return
+	}
+	q.calls <- struct{}{}
+	q.server.done.Go(func() {
+		defer func() { q.transit.Add(-size); <-q.calls }()
+		f()
+	})
+}
+
+// requestTime bounds how long a request waits for the cluster.
+const requestTime = 15 * time.Second
+
+// leftWith reports whether the client gets no answer with this error, because the node stops. The end of its connection tells it to try another one.
+func (c *conn) leftWith(e *jsapi.Error) bool {
+	return e.Code == 503 && !c.inside && c.server.ctx.Err() != nil
+}
+
+// apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
+func (s *Server) apiErrorOf(err error, number int) *jsapi.Error {
+	return jsapi.ErrorOf(err, number, s.node.WireError)
+}

@@ -1,0 +1,52 @@
+package nats
+
+import (
+	"bytes"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// enroll puts a client on the roster of the node. Only the reading goroutine calls it, before the client has a subscription.
+//
+// A client that an operator disconnects gets no -ERR, because clients give up for good after an error that they do not know.
+func (c *conn) enroll() {
+	name := strings.Join(strings.Fields(c.options.Name+" "+c.options.Lang+" "+c.options.Version), " ")
+	c.client = c.server.roster.Add(roster.NATS, c.identity, name, func() {
+		c.log.Info("connection closed: an operator has disconnected the client")
+		c.hangUpSoon()
+	})
+}
+
+// noteSubject notes the use of a subject or filter. It leaves out inboxes: whoever knows the name of one can read it.
+func (c *conn) noteSubject(kind, subject string) {
+	if !strings.HasPrefix(subject, "_INBOX.") {
+		c.client.Note(roster.Use{Kind: kind, Subject: subject})
+	}
+}
+
+// count counts a message that the subscription's client gets, and notes the consumer that it comes from.
+func (s *subscription) count(m *message) {
+	client := s.conn.client
+	if !jsapi.IsRecord(m.answer, m.reply, m.head, m.data) {
+		return
+	}
+	size := len(m.name()) + len(m.head) + len(m.data)
+	if !m.charged {
+		s.conn.paced.Queued(size)
+	}
+	if client == nil {
+		return
+	}
+	client.Read(1, size)
+	names, consumed := bytes.CutPrefix(m.reply, []byte(ackPrefix))
+	if noted := s.noted.Load(); !consumed || noted != nil && bytes.HasPrefix(names, *noted) {
+		return
+	}
+	if f := strings.SplitN(string(names), ".", 3); len(f) == 3 && f[0] != "" {
+		s.noted.Store(new([]byte(f[0] + "." + f[1] + ".")))
+		client.Note(roster.Use{Kind: roster.Consume, Stream: f[0], Consumer: importnames.ConsumerName(f[0], f[1])})
+	}
+}

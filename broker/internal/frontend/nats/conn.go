@@ -1,0 +1,420 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
+type conn struct {
+	server   *Server
+	id       uint64
+	socket   net.Conn
+	log      *zap.Logger
+	identity auth.Identity
+	since    time.Time
+	inside   bool           // it comes from another node, see link
+	route    *route         // nil: it is a client's
+	client   *roster.Client // nil before CONNECT, and for other nodes
+	open     bool           // the client may do everything
+
+	state   *memory.Account // subscriptions and links
+	transit *memory.Account // messages to streams, and requests
+	spare   *memory.Account // larger buffers, and capturing
+
+	// Only the reading goroutine uses these.
+	usual     int  // size of the buffer between large messages
+	crowded   bool // the last message to a stream found no room
+	options   protocol.Options
+	unserved  int64 // bytes that the node counts for this connection
+	capturing capturing
+	ahead     bool // much waits for a subscriber of the last messages
+	unsettled bool // other nodes may not know the subscriptions as they are
+	unheard   bool // the same, of a subscription that may get records of streams
+
+	publishing
+	metering
+	news news
+
+	deciding sync.Mutex // guards rights, rules and identity
+	rights   Rights
+	rules    any // those by which rights were last looked at
+
+	calls   chan struct{} // holds one item for each request to JetStream that runs
+	waiting atomic.Int64  // messages to streams without an answer
+	stored  chan struct{} // gets an item when waiting falls to 0
+
+	connected atomic.Bool  // the client has sent CONNECT, and may go on
+	headers   atomic.Bool  // it can read messages with headers
+	heard     atomic.Int64 // when it last sent something, Unix ns
+	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
+	pinged    atomic.Bool  // the client owes a PONG
+
+	usedStreams atomic.Bool // the client has sent something to a stream or to JetStream
+
+	mu   sync.Mutex // guards subs
+	subs map[string]*subscription
+
+	out outbox.Box
+	links
+}
+
+// buffers of a connection have at least and at most so many bytes, unless an operation needs more.
+const (
+	smallBuffer = 4 << 10
+	largeBuffer = 64 << 10
+)
+
+func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
+	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
+		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
+	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
+	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
+	c.batches.Memory = c.transit
+	c.options = protocol.Options{Verbose: true, Echo: true}
+	c.heard.Store(c.since.UnixNano())
+	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
+	return c
+}
+
+// read serves what the client sends, until the connection ends.
+func (c *conn) read() {
+	defer c.end()
+	buf, have, need, filled := make([]byte, smallBuffer), 0, 1, false
+	for {
+		if filled && c.usual < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usual))) {
+			c.usual *= 2
+		}
+		if size := max(need, c.usual); size > len(buf) {
+			if !c.countUnserved(int64(size)) {
+				c.log.Info("connection closed: too many bytes of unfinished messages wait in this node")
+				return
+			}
+			buf = append(make([]byte, 0, size), buf[:have]...)[:size]
+		}
+		n, err := c.socket.Read(buf[have:])
+		if err != nil {
+			return
+		}
+		now := time.Now()
+		c.heard.Store(now.UnixNano())
+		have += n
+		if filled = have == len(buf); have < need {
+			continue
+		}
+		used, err := c.serve(buf[:have], &need)
+		c.flushLinks()
+		if err != nil {
+			c.fatal(err)
+			return
+		}
+		if c.ahead {
+			c.ahead = false
+			time.Sleep(pause)
+		}
+		have = copy(buf, buf[used:have])
+		if len(buf) > c.usual && need <= c.usual { // after a large message
+			buf = append(make([]byte, 0, c.usual), buf[:have]...)[:c.usual]
+			c.countUnserved(0)
+		}
+		switch {
+		case have == 0:
+			c.partial.Store(0)
+		case used > 0 || c.partial.Load() == 0:
+			c.partial.Store(now.UnixNano())
+		}
+	}
+}
+
+// countUnserved tells the node how large the buffer of this connection is. One of the usual size does not count.
+func (c *conn) countUnserved(size int64) bool {
+	if size <= int64(c.usual) {
+		size = 0
+	}
+	more := size - c.unserved
+	c.unserved = size
+	return more == 0 || c.server.node.Unserved(more) || more < 0
+}
+
+// serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
+func (c *conn) serve(b []byte, need *int) (used int, err error) {
+	next := protocol.Parse
+	if c.route != nil {
+		next = protocol.ParseFrame
+	}
+	for o := new(protocol.Operation); used < len(b); {
+		if c.route == nil && (b[used] == '\r' || b[used] == '\n') { // empty lines do not pile up in the buffer
+			used++
+			continue
+		}
+		n, err := next(b[used:], o)
+		if errors.Is(err, protocol.ErrShort) {
+			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.node.Secure() {
+				return used, errAuthorization // before the buffer grows for the payload
+			}
+			*need = n
+			return used, nil
+		}
+		if err == nil {
+			err = c.do(o)
+		}
+		if err != nil {
+			return used, err
+		}
+		used += n
+	}
+	*need = 1
+	return used, nil
+}
+
+// do serves one operation. An error ends the connection.
+func (c *conn) do(o *protocol.Operation) error {
+	if c.route != nil {
+		c.routed(o)
+		return nil
+	}
+	if !c.connected.Load() && o.Verb != protocol.VerbConnect {
+		if c.server.node.Secure() {
+			return errAuthorization
+		}
+		c.connected.Store(true) // an open node does not have to know who the client is
+		c.enroll()
+	}
+	switch o.Verb {
+	case protocol.VerbConnect:
+		if err := c.connect(o.Options); err != nil {
+			return err
+		}
+	case protocol.VerbPing: // clients use it to wait until the server has served all before it
+		c.flushLinks()
+		c.settle()
+		c.awaitStored(c.server.node.Limits().Settle)
+		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
+			c.say("PONG\r\n")
+			c.news.wanted.Store(c.options.Protocol > 0)
+		}
+		return nil
+	case protocol.VerbPong:
+		c.pinged.Store(false)
+		return nil
+	case protocol.VerbSub:
+		if !c.subscribe(o) {
+			return nil
+		}
+	case protocol.VerbUnsub:
+		c.unsub(string(o.SID), o.Max)
+	case protocol.VerbPub:
+		if c.options.Verbose {
+			c.say("+OK\r\n")
+		}
+		c.publish(o)
+		return nil
+	}
+	if c.options.Verbose {
+		c.say("+OK\r\n")
+	}
+	return nil
+}
+
+// violates tells the client that it may not use a subject.
+func (c *conn) violates(what, subject string, err error) {
+	if c.route == nil {
+		c.say(protocol.Violation(what+` to "`+subject+`"`, err.Error()))
+	}
+}
+
+// publish serves PUB and HPUB.
+func (c *conn) publish(o *protocol.Operation) {
+	if protocol.ForJetStream(o.Subject) {
+		c.usedStreams.Store(true)
+		c.jetstream(o)
+		return
+	}
+	c.client.Published(1, len(o.Subject)+len(o.Head)+len(o.Data))
+	if err := c.mayPublish(o.Subject); err != nil {
+		c.violates("Publish", string(o.Subject), err)
+		return
+	}
+	t := c.target(o.Subject)
+	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops
+		return
+	}
+	if t == nil || t.passesFirst(o) && !c.inside {
+		if err := c.mayNameReply(o.Reply); err != nil {
+			c.violates("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
+			return
+		}
+		if !c.pass(o, o.Reply) && t == nil {
+			c.noResponders(o)
+		}
+	}
+	if t != nil {
+		c.usedStreams.Store(true)
+		c.store(t, o)
+	}
+}
+
+// pass gives a message of the client to the subscribers. It returns whether anybody got it.
+func (c *conn) pass(o *protocol.Operation, reply []byte) bool {
+	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data}
+	if !c.options.Echo {
+		m.without = c
+	}
+	heard := c.server.router.deliver(&m)
+	c.ahead = c.ahead || m.ahead
+	return heard
+}
+
+// mayPublish returns an error if the client may not publish to the subject.
+func (c *conn) mayPublish(subject []byte) error {
+	if c.open || protocol.Private(subject) {
+		return nil
+	}
+	return c.may(auth.Publish, "", string(subject))
+}
+
+// may returns an error if the client may not do something.
+func (c *conn) may(action auth.Action, resource string, subjects ...string) error {
+	if c.open {
+		return nil
+	}
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	return c.rights(action, resource, subjects...)
+}
+
+// end releases everything after the connection has ended.
+func (c *conn) end() {
+	c.client.Remove()
+	if c.disconnect != nil {
+		c.disconnect()
+	}
+	if c.server.stopping() { // a client that has gone needs no answers
+		c.awaitStored(lastWrites)
+		<-c.server.quiet.Done()
+	}
+	c.batches.Forget(time.Now())
+	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
+	c.out.Stop()
+	c.mu.Lock()
+	subs := c.subs
+	c.subs = make(map[string]*subscription)
+	c.mu.Unlock()
+	for _, s := range subs {
+		c.server.drop(s)
+		c.state.Add(-s.size())
+		s.uncount()
+	}
+	c.countUnserved(0)
+	c.eachLink((*link).finish)
+	for range cap(c.calls) { // requests that still run may use the publisher
+		c.calls <- struct{}{}
+	}
+	if c.release != nil {
+		c.release()
+	}
+}
+
+// fatal tells the client why the connection ends.
+func (c *conn) fatal(err error) {
+	text, ok := errors.AsType[protocol.Error](err)
+	if !ok {
+		text = protocol.Error(err.Error())
+	}
+	c.log.Info("connection closed", zap.String("reason", string(text)))
+	if c.route == nil {
+		c.say("-ERR '" + string(text) + "'\r\n")
+	}
+}
+
+// recheck looks whether the client still has the rights that it had.
+func (c *conn) recheck() {
+	if c.open || !c.connected.Load() {
+		return
+	}
+	c.deciding.Lock()
+	id, before := c.identity, c.rules
+	rules, err := c.server.node.Valid(&id)
+	c.rules = rules
+	c.deciding.Unlock()
+	if err != nil {
+		c.say("-ERR 'User Authentication Expired'\r\n")
+		c.log.Info("connection closed", zap.Error(err))
+		c.hangUpSoon()
+		return
+	}
+	if rules == before {
+		return
+	}
+	c.mu.Lock()
+	var subs []*subscription
+	for _, s := range c.subs {
+		subs = append(subs, s)
+	}
+	c.mu.Unlock()
+	for _, s := range subs {
+		if protocol.Private(s.filter) || protocol.ShortInbox(s.filter) {
+			continue
+		}
+		if err := c.may(auth.Read, "", s.filter); err != nil {
+			c.violates("Subscription", s.filter, err)
+			c.unsubscribe(s)
+		}
+	}
+}
+
+// hangUpSoon ends the connection after the last line.
+func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
+
+// look closes the connection if the client does not do its part. It is called from time to time.
+func (c *conn) look(now time.Time, l *Limits) {
+	since := func(ns int64) time.Duration { return now.Sub(time.Unix(0, ns)) }
+	partial, silent := c.partial.Load(), since(c.heard.Load())
+	switch {
+	case c.route != nil:
+		c.lookAtRoute(now)
+	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
+		c.drop(ClosedHandshake, "the client did not say who it is")
+	case c.out.Stuck(now, 2*l.Slow): // the kernel wakes a writer only when the client has taken 128 KiB
+		c.drop(ClosedUnread, "the client does not read what it gets")
+	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
+		c.drop(ClosedFrame, "a message has not arrived whole")
+	case silent > l.Idle && now.Sub(c.out.Crept()) > l.Idle: // on a narrow link, the PING waits behind messages
+		c.say("-ERR 'Stale Connection'\r\n")
+		c.drop(ClosedIdle, "the client was silent for too long")
+	case silent > l.Idle/2 && c.pinged.CompareAndSwap(false, true):
+		c.say("PING\r\n")
+	}
+}
+
+// drop closes the connection at once, after what can be sent without waiting.
+func (c *conn) drop(cause Cause, why string) {
+	if c.route != nil {
+		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
+	} else {
+		c.server.node.Closed(cause)
+		c.log.Info("connection closed: " + why)
+	}
+	c.hangUp()
+}
+
+// identify finds out who the client is, by its token.
+func (c *conn) identify(token string) error {
+	ctx, cancel := context.WithTimeout(c.server.ctx, c.server.node.Limits().Handshake)
+	defer cancel()
+	return c.server.node.Identify(ctx, &c.identity, token)
+}

@@ -1,0 +1,403 @@
+package nats
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/inbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+)
+
+// consumer delivers the records of a stream. One goroutine does all its work; others give it things to do through inbox.
+type consumer struct {
+	stream  *stream
+	name    string
+	log     *zap.Logger
+	shown   atomic.Pointer[jsapi.Kept] // with config, for other goroutines
+	id      atomic.Uint64              // in the partition; 0: it is only in memory
+	use     atomic.Pointer[external.Use]
+	removed atomic.Bool   // somebody has removed it, or it has expired
+	stopped chan struct{} // closed when it has ended
+	state   *memory.Account
+	transit *memory.Account // ahead and reader
+	inbox   *inbox.Inbox
+
+	// Only the goroutine uses these fields.
+	config     *jsapi.ConsumerConfig
+	ledger     *ledger.Ledger
+	pace       ledger.Pace
+	reader     Reader
+	ahead      []*record         // was read and not delivered yet; ascending
+	through    uint64            // where the reader is: it has passed all records below this offset, and no others
+	erasures   uint64            // ErasingLog.Erasures when ahead was read
+	lost       subjectindex.Loss // the last records that the reader found lost
+	retry      time.Time         // it delivers nothing before; zero: it does not wait
+	waiting    []*pull
+	push       push
+	used       time.Time // when somebody last used it
+	progress   progress
+	advisories []advisory
+	over       bool
+
+	baseBytes  int64 // of the consumer with its settings
+	aheadBytes int64 // of ahead when it was read
+}
+
+func newConsumer(s *stream, known *jsapi.Kept) *consumer {
+	c, name := known.Config, s.log.Stream().Name
+	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
+		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
+	k.state, k.transit, k.inbox = s.server.consumers.Part(), s.server.memory.Transit.Open(), inbox.New()
+	k.ledger.Exhausted = func(offset uint64, deliveries int) {
+		k.announce(jsapi.Exhausted(name, c.Name, offset, deliveries), func() { k.ledger.GiveUp(offset) })
+	}
+	k.configure(known)
+	return k
+}
+
+// configure has the consumer work with other settings.
+func (k *consumer) configure(known *jsapi.Kept) {
+	k.config, k.baseBytes, k.ahead, k.retry = known.Config, consumerBytes+configSize(known.Config), nil, time.Time{}
+	k.shown.Store(known)
+	k.ledger.Configure(k.config)
+	k.pace.Forgive()
+	k.push.rights = k.stream.server.lastingRights(known.Maker)
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// wake has the consumer look for new records.
+func (k *consumer) wake() { k.inbox.Signal() }
+
+// run does the consumer's work until it ends.
+func (k *consumer) run() {
+	defer close(k.stopped)
+	defer k.stop()
+	defer k.stream.log.Follow(k.wake)()
+	k.noteUse()
+	defer k.stream.kept().Watch(k.name, &k.use)()
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for !k.over {
+		k.inbox.Run()
+		if k.over {
+			return
+		}
+		next := k.serve()
+		k.count()
+		k.noteUse()
+		timer.Reset(max(time.Until(next), 0))
+		select {
+		case <-k.inbox.Wake:
+		case <-timer.C:
+		case <-k.stream.server.ctx.Done():
+			return
+		}
+	}
+}
+
+// stop releases everything, and tells the clients that wait.
+func (k *consumer) stop() {
+	k.over = true
+	k.inbox.End()
+	if !k.removed.Load() {
+		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
+	}
+	for _, p := range k.waiting {
+		k.release(p)
+	}
+	k.waiting = nil
+	k.state.Close()
+	k.transit.Close()
+	if k.reader != nil {
+		k.reader.Close()
+	}
+	k.ledger.Close()
+	k.stream.mu.Lock()
+	if k.stream.consumers[k.name] == k {
+		delete(k.stream.consumers, k.name)
+	}
+	k.stream.mu.Unlock()
+	k.stream.server.mu.Lock()
+	delete(k.stream.server.pushing, k)
+	k.stream.server.mu.Unlock()
+}
+
+// leaderChanged is the status after which clients ask again, and find the consumer where it is then.
+const leaderChanged = "409 Leadership Change"
+
+// deleted reports whether a consumer that has ended is gone for good.
+func (k *consumer) deleted() bool {
+	s := k.stream
+	return k.removed.Load() || s.server.node.Catalog().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().State(k.name) == nil
+}
+
+// release tells a client that wants records of a consumer that has ended.
+func (k *consumer) release(p *pull) {
+	switch {
+	case k.deleted():
+		p.end("409 Consumer Deleted")
+	case k.stream.server.stopping() && !p.conn.inside: // the client of another node stays connected, and has to ask again
+		p.endUnfinished("409 Server Shutdown")
+	default:
+		p.end(leaderChanged)
+	}
+}
+
+// errEnded returns the error for a request to a consumer that has ended. A client gives up a consumer that is "not found", so only a removed one is.
+func (k *consumer) errEnded() error {
+	if k.deleted() {
+		return jsapi.ErrNoConsumer
+	}
+	return jsapi.ErrMoved
+}
+
+// serve delivers what can be delivered now, and returns when there is something to do by itself.
+func (k *consumer) serve() (next time.Time) {
+	now := time.Now()
+	if s := k.stream; s.log.Gone() || !s.log.Leads() || s.followed.Load() || k.id.Load() == 0 && s.config().Retention != "limits" {
+		k.over = true
+		return now
+	}
+	if k.expired(now) {
+		k.used = now
+		k.stream.server.done.Go(func() {
+			k.stream.creating.Lock()
+			defer k.stream.creating.Unlock()
+			if err := k.remove(); err != nil {
+				k.log.Warn("a consumer that nobody uses could not be removed", zap.Error(err))
+			}
+		})
+	}
+	if !k.retry.After(now) {
+		k.retry = time.Time{}
+		k.backOff(k.stream.held.Look(func(*subjectindex.Index) {}))
+	}
+	if pause := k.config.Pause(now); pause.Paused {
+		k.retry = pause.Until
+	}
+	k.ledger.Follow()
+	k.ledger.TakeBack(now)
+	if k.config.DeliverTo != "" {
+		k.pushAll(now)
+	} else {
+		k.pullAll(now)
+	}
+	k.flush(now)
+	return k.nextTime(now)
+}
+
+// backOff has the consumer deliver nothing for a while if its stream cannot be read. It still takes acks and ends requests.
+func (k *consumer) backOff(err error) {
+	if err != nil {
+		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
+		k.retry = time.Now().Add(time.Second)
+	}
+}
+
+// attended reports whether a client waits for records.
+func (k *consumer) attended() bool {
+	return len(k.waiting) > 0 || k.config.DeliverTo != "" && k.listens()
+}
+
+// expired reports whether a consumer that ends by itself was not used for long enough. A client that pulls may work until its ack is due.
+func (k *consumer) expired(now time.Time) bool {
+	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
+		return false
+	}
+	if k.forget(); k.attended() {
+		k.used = now
+	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
+		k.used = held
+	}
+	return now.Sub(k.used) >= k.config.Inactive
+}
+
+// noteUse tells operators how the consumer stands.
+func (k *consumer) noteUse() {
+	now := time.Now()
+	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Paused: k.config.Pause(now).Until, Halted: k.push.halted}
+	if now.Sub(k.used) > time.Second && k.attended() {
+		use.Used = now
+	}
+	k.use.Store(use)
+}
+
+// nextTime returns when the consumer has to do something, if nothing happens before.
+func (k *consumer) nextTime(now time.Time) time.Time {
+	next := now.Add(time.Minute)
+	sooner := func(times ...time.Time) {
+		for _, t := range times {
+			if !t.IsZero() && t.Before(next) {
+				next = t
+			}
+		}
+	}
+	sooner(k.ledger.Due(), k.retry, k.push.beat, k.progress.due)
+	for _, p := range k.waiting {
+		sooner(p.expires, p.beat)
+	}
+	if k.config.Inactive > 0 {
+		sooner(k.used.Add(k.config.Inactive).Add(time.Millisecond))
+	}
+	return next
+}
+
+// next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if too many are not
+// acknowledged, or if the consumer has to wait.
+func (k *consumer) next(now time.Time) (r *record, m message) {
+	for k.retry.IsZero() && len(k.advisories) < mostAdvisories {
+		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
+		if !ok {
+			break
+		}
+		var err error
+		if o.Deliveries > 1 {
+			r, err = k.single(o.Offset)
+		} else {
+			r, err = k.read(o.Offset)
+		}
+		switch lost := errors.Is(err, ErrLost); {
+		case err != nil && !lost:
+			k.ledger.GiveBack(o.Offset)
+			k.backOff(err)
+		case r == nil:
+			k.ledger.Pass(o.Offset, lost)
+		default:
+			m = k.offer(r, o)
+			at := k.pace.Earliest(k.config, r.offset, k.storedAt(r), m.size())
+			if !at.After(now) {
+				return r, m
+			}
+			k.giveBack(r)
+			k.retry = at
+		}
+	}
+	return nil, m
+}
+
+// giveBack undoes next.
+func (k *consumer) giveBack(r *record) {
+	if k.ledger.GiveBack(r.offset) {
+		k.ahead = slices.Insert(k.ahead, 0, r)
+	}
+}
+
+// single reads one record. It returns nil if the record is gone.
+func (k *consumer) single(offset uint64) (r *record, err error) {
+	k.stream.mu.Lock()
+	visible := k.stream.index.At(offset) != 0
+	k.stream.mu.Unlock()
+	if visible {
+		_, err = k.stream.log.At(offset, func(found *Record) { r = copyOf(found) })
+	}
+	return r, err
+}
+
+// read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
+// gone.
+func (k *consumer) read(offset uint64) (*record, error) {
+	erasing, erases := k.stream.log.(ErasingLog)
+	if erases {
+		if now := erasing.Erasures(); now != k.erasures { // what was read ahead may be erased
+			k.erasures, k.ahead = now, nil
+		}
+	}
+	if offset >= k.lost.Start && offset < k.lost.End {
+		return nil, ErrLost
+	}
+	passed := 0
+	for passed < len(k.ahead) && k.ahead[passed].offset < offset {
+		passed++
+	}
+	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].offset > offset {
+		if err := k.fill(offset); err != nil {
+			return nil, err
+		}
+	}
+	if len(k.ahead) == 0 || k.ahead[0].offset != offset {
+		return nil, nil
+	}
+	r := k.ahead[0]
+	k.ahead = k.ahead[1:]
+	if erases && r.ttl > 0 && k.storedAt(r).UnixMilli()+r.ttl <= erasing.ExpiryTime() { // the log says what is left of it
+		return k.single(offset)
+	}
+	return r, nil
+}
+
+// storedAt returns when the age of a record begins.
+func (k *consumer) storedAt(r *record) time.Time {
+	if r.ttl == 0 && k.config.Replay != "original" { // nothing depends on it, so the clock is not read
+		return r.time
+	}
+	return time.UnixMilli(k.stream.held.StoredAt(r.offset, r.time.UnixMilli()))
+}
+
+// farAhead is how many records the reader passes rather than looking for a place in the log.
+const farAhead = 1 << 10
+
+// fill reads records from an offset on.
+func (k *consumer) fill(offset uint64) error {
+	if k.reader == nil {
+		k.reader, k.through = k.stream.log.Reader(offset), offset
+	} else if offset < k.through || offset > k.through+farAhead {
+		k.reader.Seek(offset)
+		k.through = offset
+	}
+	k.ahead, k.aheadBytes = nil, 0
+	for k.through <= offset {
+		before := k.through
+		next, err := k.reader.Next(func(r *Record) {
+			if r.Offset >= offset && k.ledger.Matches(string(r.Subject)) {
+				k.ahead = append(k.ahead, copyOf(r))
+				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
+			}
+		})
+		if errors.Is(err, ErrLost) && next > before {
+			if k.through, k.lost = next, (subjectindex.Loss{Start: before, End: next}); offset < next {
+				return err
+			}
+			continue
+		}
+		if err != nil {
+			k.reader.Close()
+			k.reader, k.ahead = nil, nil
+			return err
+		}
+		if k.through = next; next == before {
+			break
+		}
+	}
+	return nil
+}
+
+// offer returns the message with which a record would be delivered now.
+func (k *consumer) offer(r *record, o ledger.Offer) message {
+	m := message{shown: r.subject, head: r.head, data: r.data}
+	if k.config.HeadersOnly {
+		m.head, m.data = protocol.WithHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
+	}
+	if lost, some := k.ledger.Missed(); some {
+		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", sequence(lost.Start), sequence(lost.End-1)))
+	}
+	a := jsapi.Ack{Stream: k.stream.log.Stream().Name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.offset, Number: k.ledger.Delivered.Consumer + 1}
+	m.reply = a.Subject(r.time, o.Left)
+	return m
+}

@@ -1,0 +1,557 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// consumerFunctions make, describe and remove consumers, and ask them for records.
+var consumerFunctions = []function{
+	{name: "CONSUMER.CREATE", args: 1, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
+	{name: "CONSUMER.DURABLE.CREATE", args: 2, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
+	{name: "CONSUMER.INFO", args: 2, answer: "consumer_info_response", serve: (*call).consumerInfo},
+	{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: changing((*call).deleteConsumer)},
+	{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: changing((*call).pauseConsumer)},
+	{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: changing((*call).resetConsumer)},
+	{name: "CONSUMER.LIST", args: 1, answer: "consumer_list_response", serve: (*call).listConsumers},
+	{name: "CONSUMER.NAMES", args: 1, answer: "consumer_names_response", serve: (*call).nameConsumers},
+	{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
+}
+
+// describe asks the consumer how it stands.
+func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
+	var info *jsapi.ConsumerInfo
+	if err := k.stream.held.Look(func(*subjectindex.Index) {}); err != nil {
+		return nil, err
+	}
+	nodes := k.stream.replicas()
+	ok := k.inbox.Ask(func() {
+		k.forget()
+		info = jsapi.NewConsumerInfo(k.stream.log.Stream().Name, k.shown.Load(), *nodes, time.Now())
+		k.ledger.Describe(info)
+		k.halts()
+		info.Waiting, info.PushBound, info.Halted = len(k.waiting), k.config.DeliverTo != "" && k.listens(), k.push.halted
+	})
+	if !ok {
+		return nil, k.errEnded()
+	}
+	return info, nil
+}
+
+// consumer returns a consumer that exists.
+func (s *Server) consumer(stream, name string) (*consumer, error) {
+	st := s.node.Catalog().Stream(stream)
+	if st == nil {
+		return nil, jsapi.ErrNoStream
+	}
+	opened, err := s.openStream(st)
+	if err != nil {
+		return nil, err
+	}
+	return opened.consumer(name)
+}
+
+func (s *stream) running(name string) *consumer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.consumers[name]
+}
+
+func (s *stream) allRunning() []*consumer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.consumers))
+}
+
+// consumer returns a consumer that runs. It starts a stored one that does not.
+func (s *stream) consumer(name string) (*consumer, error) {
+	if k := s.running(name); k != nil {
+		return k, nil
+	}
+	s.making.Lock()
+	defer s.making.Unlock()
+	if k := s.running(name); k != nil {
+		return k, nil
+	}
+	if s.log.Stream().FromBackup() {
+		return nil, jsapi.ErrRestoring
+	}
+	cs := s.kept()
+	state := cs.State(name)
+	known := cs.Settings(name, state)
+	if log, lags := s.log.(laggingLog); lags && state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
+		if log.CatchUp(s.server.ctx) != nil {
+			return nil, jsapi.ErrMoved
+		}
+		known = cs.Settings(name, state)
+	}
+	if known == nil {
+		return nil, jsapi.ErrNoConsumer
+	}
+	return s.start(known, state, false, nil)
+}
+
+// resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
+func (s *Server) resume(st *cluster.Stream) {
+	if _, here := s.node.Leader(st.ID); !here {
+		return
+	}
+	log, err := s.node.Log(st.ID, 0)
+	if err != nil {
+		return
+	}
+	for _, name := range s.keptIn(log).Unasked() {
+		if _, err := s.consumer(st.Name, name); err != nil {
+			s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
+		}
+	}
+}
+
+// ConsumerChanged tells the server that an operator has changed what the cluster remembers of a consumer with this name. If it runs, it ends,
+// and the next request finds it at its new place.
+func (s *Server) ConsumerChanged(stream uint64, name string) {
+	s.mu.Lock()
+	opened := s.streams[stream]
+	s.mu.Unlock()
+	if opened == nil {
+		return
+	}
+	opened.making.Lock() // one that is just starting may have the state from before
+	all := opened.allRunning()
+	opened.making.Unlock()
+	for _, k := range all {
+		if k.id.Load() != 0 && importnames.ConsumerName(opened.log.Stream().Name, k.name) == name {
+			k.inbox.Do(func() { k.over = true })
+			<-k.stopped
+		}
+	}
+	_ = opened.held.ConsumersChange() // tendStreams tries again
+}
+
+// purged tells the consumers that run of a purge, which the index knows.
+func (s *stream) purged(filter string) {
+	for _, k := range s.allRunning() {
+		k.inbox.Do(func() { k.ledger.Purged(filter) })
+	}
+}
+
+// startOffset returns the offset of a consumer's start time, if it has one.
+func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
+	if c.StartTime == nil {
+		return 0, nil
+	}
+	return s.offsetAt(*c.StartTime)
+}
+
+// start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
+// the cluster first gets its settings.
+func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
+	k, timed := newConsumer(s, known), uint64(0)
+	if state == nil {
+		timed, err = s.startOffset(k.config)
+	}
+	if err == nil {
+		err = k.state.Take(k.baseBytes)
+	}
+	if err == nil {
+		err = s.held.Look(func(x *subjectindex.Index) {
+			if k.pace.Replayed = x.Next; state == nil {
+				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
+			} else {
+				k.id.Store(state.ID)
+				k.ledger.RestoreLocked(x, state)
+			}
+		})
+	}
+	if err == nil && state == nil && position != nil {
+		k.ledger.Reset(*position)
+	}
+	if err == nil && keep {
+		err = k.keep(known)
+	}
+	k.push.early = state == nil
+	if err != nil {
+		k.ledger.Close()
+		k.state.Close()
+		return nil, err
+	}
+	s.mu.Lock()
+	if s.consumers == nil {
+		s.consumers = make(map[string]*consumer)
+	}
+	s.consumers[k.name] = k
+	s.mu.Unlock()
+	if k.config.DeliverTo != "" {
+		s.server.mu.Lock()
+		s.server.pushing[k] = struct{}{}
+		s.server.mu.Unlock()
+	}
+	s.server.done.Go(k.run)
+	return k, nil
+}
+
+// keep has the cluster remember the consumer with these settings. Only its goroutine calls it, unless that does not run yet.
+func (k *consumer) keep(known *jsapi.Kept) error {
+	id, err := k.stream.kept().Keep(known, k.id.Load(), k.ledger.From())
+	if err == nil && k.id.Swap(id) == 0 {
+		k.ledger.BeginSaving()
+		k.storeNow() // if this fails, it tries again
+	}
+	return err
+}
+
+func (q *call) createConsumer() (any, error) {
+	var r jsapi.ConsumerRequest
+	if err := q.decode(&r); err != nil {
+		return nil, err
+	}
+	name, rest, _ := strings.Cut(strings.Join(q.args, "."), ".")
+	q.args = []string{name}
+	st, err := q.known()
+	if err != nil {
+		return nil, err
+	}
+	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
+	if err == nil {
+		err = consumerauth.Authorize(q.may, c.Name, nil, c.Scope(st))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if r.Position != nil && st.Mirror == nil {
+		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", st.Name)
+	}
+	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
+		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
+	}
+	s, err := q.server.openStream(st)
+	if err != nil {
+		return nil, err
+	}
+	q.deciding.Lock()
+	maker := q.identity
+	q.deciding.Unlock()
+	s.creating.Lock()
+	defer s.creating.Unlock()
+	k, err := s.consumer(c.Name)
+	if err == nil {
+		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
+	} else if err == jsapi.ErrNoConsumer {
+		if err = r.Allows(nil, c); err == nil {
+			k, err = q.make(s, jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	q.after = func() { k.inbox.Do(func() { k.push.early = false }) }
+	return k.describe()
+}
+
+// mostConsumers is how many consumers a stream has at most.
+const mostConsumers = 10_000
+
+// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over if the client may use it.
+func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
+	s.making.Lock()
+	defer s.making.Unlock()
+	s.mu.Lock()
+	has := len(s.names(s.log.Stream()))
+	s.mu.Unlock()
+	if most := s.config().MaxConsumers; has >= mostConsumers || most > 0 && has >= most {
+		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
+	}
+	keep, err := s.kept().Keeps(known.Config, s.config())
+	if err == nil {
+		err = s.held.ConsumersChange()
+	}
+	if err != nil {
+		return nil, err
+	}
+	name := known.Config.Name
+	if keep { // before the claim, as native clients do it
+		made, err := q.reserveConsumer(importnames.ConsumerName(s.log.Stream().Name, name))
+		if err != nil {
+			return nil, err
+		}
+		defer made()
+	}
+	defer s.kept().Claim(name)()
+	state := s.kept().State(name)
+	if !keep || state == nil {
+		return q.startCounted(s, known, keep, position)
+	}
+	if err := consumerauth.Authorize(q.may, name, state.Scope, nil); err != nil {
+		return nil, err
+	}
+	if state.Kind != wire.KindQueue {
+		return nil, errNameInUse
+	}
+	k, err := s.start(known, state, keep, position)
+	q.acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
+	return k, err
+}
+
+var errNameInUse = jsapi.Refuse(400, 10013, "consumer name already in use")
+
+// update gives a consumer the settings of a request.
+func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
+	has, c := k.shown.Load(), next.Config
+	if err := q.mayConsume(k); err != nil {
+		return err
+	}
+	if err := r.Allows(has.Config, c); err != nil || jsapi.SameJSON(has, next) {
+		return err
+	}
+	if to := has.Config.DeliverTo; to != c.DeliverTo && q.server.router.listens(&message{subject: []byte(to)}) {
+		return errNameInUse
+	}
+	return q.changed(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), k.reconfigure(next))
+}
+
+// changed writes the change of a stored consumer to the audit log, and returns its error.
+func (q *call) changed(k *consumer, what string, err error) error {
+	if k.id.Load() != 0 {
+		q.acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
+	}
+	return err
+}
+
+// change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
+func (k *consumer) change(f func() error) error {
+	err := k.stream.held.ConsumersChange()
+	if err == nil && !k.inbox.Ask(func() {
+		if err = ErrMoved; !k.over {
+			err = f()
+		}
+	}) || errors.Is(err, ErrMoved) {
+		return k.errEnded()
+	}
+	return err
+}
+
+// reconfigure changes the settings of a consumer. The caller holds creating.
+func (k *consumer) reconfigure(next *jsapi.Kept) error {
+	keep, err := k.stream.kept().Keeps(next.Config, k.stream.config())
+	if err != nil {
+		return err
+	}
+	return k.change(func() error {
+		defer k.stream.kept().Claim(k.name)()
+		if keep && k.id.Load() == 0 && k.stream.kept().State(k.name) != nil { // it was only in memory, and another door has its name
+			return errNameInUse
+		}
+		err := k.state.Take(configSize(next.Config) - configSize(k.config))
+		if err == nil && (keep || k.id.Load() != 0) {
+			err = k.keep(next)
+		}
+		if err == nil {
+			k.configure(next)
+			k.waiting = slices.DeleteFunc(k.waiting, k.shutsOut)
+		}
+		return err
+	})
+}
+
+// named returns the consumer that a request names. It does not authorize its use.
+func (q *call) named() (*consumer, error) {
+	st, err := q.known()
+	if err != nil {
+		return nil, err
+	}
+	return q.server.consumer(st.Name, q.args[1])
+}
+
+// changing returns a function that serves a request with the consumer that it names, if the client may use that. It holds creating, so the consumer
+// gets no other settings in between.
+func changing(serve func(*call, *consumer) (any, error)) func(*call) (any, error) {
+	return func(q *call) (any, error) {
+		k, err := q.named()
+		if err != nil {
+			return nil, err
+		}
+		k.stream.creating.Lock()
+		defer k.stream.creating.Unlock()
+		if err := q.mayConsume(k); err != nil {
+			return nil, err
+		}
+		return serve(q, k)
+	}
+}
+
+func (q *call) consumerInfo() (any, error) {
+	k, err := q.named()
+	if err == nil {
+		err = q.mayLookAt(k)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return k.describe()
+}
+
+func (q *call) pauseConsumer(k *consumer) (any, error) {
+	var r jsapi.Pause
+	if err := q.decode(&r); err != nil {
+		return nil, err
+	}
+	next := *k.shown.Load()
+	next.Config = next.Config.PausedUntil(r.Until)
+	err := q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.reconfigure(&next))
+	return next.Config.Pause(time.Now()), err
+}
+
+func (q *call) resetConsumer(k *consumer) (any, error) {
+	var r struct {
+		Seq uint64 `json:"seq"`
+	}
+	if err := q.decode(&r); err != nil {
+		return nil, err
+	}
+	c := k.shown.Load().Config
+	timed, err := k.stream.startOffset(c)
+	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
+		return nil, err
+	}
+	err = k.change(func() error {
+		r.Seq = cmp.Or(r.Seq, sequence(k.ledger.Floor()))
+		return k.reset(r.Seq - 1)
+	})
+	if err := q.changed(k, fmt.Sprintf("move consumer %q to sequence %d", k.name, r.Seq), err); err != nil {
+		return nil, err
+	}
+	info, err := k.describe()
+	return jsapi.Reset{ConsumerInfo: info, Seq: r.Seq}, err
+}
+
+// reset has the consumer forget its deliveries, and go on at an offset.
+func (k *consumer) reset(offset uint64) error {
+	if !k.storeNow() || len(k.advisories) > 0 { // the acks and the dead letters from before count
+		return ErrMoved
+	}
+	if id := k.id.Load(); id != 0 {
+		id, err := k.stream.kept().Restart(k.name, id, k.ledger.NotDeleted(offset))
+		if err != nil {
+			return err
+		}
+		k.id.Store(id)
+	}
+	k.ledger.Reset(offset)
+	k.ahead = nil
+	return nil
+}
+
+func (q *call) deleteConsumer(k *consumer) (any, error) {
+	return jsapi.Success{Success: true}, q.changed(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
+}
+
+// remove ends a consumer for good. The caller holds creating.
+func (k *consumer) remove() error {
+	s := k.stream
+	s.making.Lock()
+	defer s.making.Unlock()
+	if k.removed.Load() {
+		return nil
+	}
+	if s.running(k.name) != k { // another one may have its name by now
+		return k.errEnded()
+	}
+	if k.id.Load() != 0 {
+		k.inbox.Ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
+		if err := s.kept().Forget(k.name); err != nil {
+			return err
+		}
+	}
+	k.removed.Store(true)
+	k.inbox.Do(func() { k.over = true })
+	<-k.stopped // a request after this one finds no consumer
+	return s.held.ConsumersChange()
+}
+
+// names returns the consumers of a stream, in order. The caller holds mu.
+func (s *stream) names(*cluster.Stream) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().Names(), maps.Keys(s.consumers)))))
+}
+
+// countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
+func (s *Server) countConsumers(ctx context.Context, st *cluster.Stream) int {
+	node, counts := s.node.(interface {
+		CountConsumers(context.Context, *cluster.Stream) (int, error)
+	})
+	if counts {
+		if n, err := node.CountConsumers(ctx, st); err == nil {
+			return n
+		}
+	}
+	return len(jsapi.KeptConsumers(st))
+}
+
+// consumers returns the names of the consumers that a request asks for.
+func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page, err error) {
+	var r jsapi.ListRequest
+	if err := q.decode(&r); err != nil {
+		return nil, nil, place, err
+	}
+	st, err := q.known()
+	if err != nil {
+		return nil, nil, place, err
+	}
+	if s, err = q.server.openStream(st); err != nil {
+		return nil, nil, place, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	names, place = jsapi.Paged(s.names(s.log.Stream()), r.Offset, limit)
+	return s, names, place, nil
+}
+
+func (q *call) nameConsumers() (any, error) {
+	_, names, place, err := q.consumers(namesPage)
+	return struct {
+		jsapi.Page
+		Consumers []string `json:"consumers"`
+	}{place, names}, err
+}
+
+func (q *call) listConsumers() (any, error) {
+	s, names, place, err := q.consumers(infosPage)
+	if err != nil {
+		return nil, err
+	}
+	infos := []*jsapi.ConsumerInfo{}
+	for _, name := range names {
+		k, err := s.consumer(name)
+		var info *jsapi.ConsumerInfo
+		if err == nil && q.mayLookAt(k) == nil { // otherwise it was just removed, or it is for others
+			info, err = k.describe()
+		}
+		if errors.Is(err, jsapi.ErrMoved) {
+			return nil, err
+		}
+		if info != nil {
+			infos = append(infos, info)
+		}
+	}
+	return struct {
+		jsapi.Page
+		Consumers []*jsapi.ConsumerInfo `json:"consumers"`
+	}{place, infos}, nil
+}

@@ -1,0 +1,59 @@
+package nats
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// SetCutOff tells the server whether its node is cut off from the other nodes. When that begins, the server disconnects all clients. Those
+// that connect again may have no other node, so they can stay and talk to each other until they need a stream.
+func (s *Server) SetCutOff(is bool) {
+	if s.cutOff.Swap(is) || !is {
+		return
+	}
+	for _, c := range s.all() {
+		c.sendAway()
+	}
+}
+
+// Lost tells the server that the node at an address cannot be reached. The server ends the links to that node, also those that it is
+// making, so that requests go to the next leader.
+func (s *Server) Lost(address string) {
+	for _, c := range s.all() {
+		c.linking.Lock()
+		l := c.to[address]
+		if c.dialing == address && c.abort != nil {
+			c.abort()
+		}
+		c.linking.Unlock()
+		if l != nil {
+			_ = l.socket.Close()
+		}
+	}
+}
+
+// sendAway disconnects a client because the node is cut off.
+func (c *conn) sendAway() {
+	if c.route == nil {
+		c.log.Info("connection closed: this node reaches no leader")
+		c.hangUp()
+	}
+}
+
+// needsStreams reports whether the client has sent something to a stream or to JetStream, or subscribes to subjects of a stream.
+func (c *conn) needsStreams() bool {
+	streams := c.server.node.Catalog().Living()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.subs {
+		if !protocol.Private(s.filter) && slices.ContainsFunc(streams, func(st *cluster.Stream) bool {
+			return slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, s.filter) })
+		}) {
+			return true
+		}
+	}
+	return c.usedStreams.Load()
+}

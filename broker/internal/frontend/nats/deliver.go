@@ -1,0 +1,172 @@
+package nats
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// message is a message on its way to subscribers. Nobody keeps its bytes.
+type message struct {
+	subject, reply []byte
+	head, data     []byte
+	shown          []byte // for a record that a consumer delivers: its own subject, which clients see
+	answer         bool   // JetStream answers the client, on this node or over a link
+	charged        bool   // it has come over a link, so the other node has charged the client's quotas
+
+	// These fields limit who gets the message.
+	only    *conn  // nobody else does
+	without *conn  // this client does not
+	group   string // only a member of this group does
+	routed  bool   // it comes from another node: only clients of this node do, and without group only plain subscribers
+	passed  bool   // another node has sent it for a member of group who has left
+	from    *tail  // it is a new record of a stream: only subscriptions that are older do
+	offset  uint64 // of that record
+
+	// deliver sets these.
+	taker *conn // has got it last
+	ahead bool  // much waits for a subscriber: the sender should pause
+}
+
+// name is the subject that clients see.
+func (m *message) name() []byte {
+	if m.shown != nil {
+		return m.shown
+	}
+	return m.subject
+}
+
+// wants reports whether the message is for the subscription, whose filter matches.
+func (s *subscription) wants(m *message) bool {
+	switch {
+	case m.only != nil:
+		return s.conn == m.only
+	case s.conn == m.without || s.conn.inside: // the mesh brings all but answers to the clients of other nodes
+		return false
+	case m.routed && s.conn.route != nil, (m.routed || m.group != "") && s.queue != m.group:
+		return false
+	}
+	if all := s.begins.Load(); m.from != nil && all != nil {
+		for _, b := range *all {
+			if b.tail == m.from {
+				return m.offset >= b.offset
+			}
+		}
+	}
+	return true
+}
+
+// recipients is room for the result of find.
+var recipients = sync.Pool{New: func() any { return new([]*subscription) }}
+
+func recycle(room *[]*subscription, found []*subscription) {
+	clear(found)
+	*room = found[:0]
+	recipients.Put(room)
+}
+
+// listens reports whether anybody would get the message.
+func (r *router) listens(m *message) bool {
+	room := recipients.Get().(*[]*subscription)
+	found := r.find(m, (*room)[:0])
+	defer recycle(room, found)
+	return len(found) > 0
+}
+
+// deliver gives a message to every plain subscriber, and to one member of each group. It returns whether anybody got the message. It never waits.
+func (r *router) deliver(m *message) bool {
+	room := recipients.Get().(*[]*subscription)
+	found := r.find(m, (*room)[:0])
+	defer recycle(room, found)
+	heard, grouped := false, 0
+	routes := make([]*conn, 0, 8) // have got the message for their plain subscribers
+	for _, s := range found {
+		switch {
+		case s.queue != "":
+			found[grouped] = s
+			grouped++
+		case s.conn.route == nil:
+			heard = s.deliver(m) || heard
+		case !slices.Contains(routes, s.conn):
+			if s.deliver(m) {
+				routes, heard = append(routes, s.conn), true
+			}
+		}
+	}
+	for groups := found[:grouped]; len(groups) > 0; {
+		members := 1 // they come first
+		for i := 1; i < len(groups); i++ {
+			if groups[i].queue == groups[0].queue {
+				groups[i], groups[members] = groups[members], groups[i]
+				members++
+			}
+		}
+		first := rand.IntN(members)
+		for i := range members { // another member takes its place if it is just leaving
+			if groups[(first+i)%members].deliver(m) {
+				heard = true
+				break
+			}
+		}
+		groups = groups[members:]
+	}
+	return heard
+}
+
+// deliver gives the message to the client, unless the subscription has ended or the client may not read the message.
+func (s *subscription) deliver(m *message) bool {
+	c := s.conn
+	if s.revoked() {
+		return false
+	}
+	if !s.mayGet(m) {
+		if m.shown != nil {
+			s.withheld()
+		}
+		return false
+	}
+	if c.route != nil {
+		m.taker = c
+		return c.forward(m, s.queue)
+	}
+	got, most := s.got.Add(1), s.max.Load()
+	if most > 0 && got > most {
+		return false
+	}
+	if most > 0 && got == most {
+		defer c.unsubscribe(s)
+	}
+	m.taker = c
+	s.count(m)
+	return c.message(s.sid, m)
+}
+
+// audience returns the connection that alone gets this client's answers on a reply subject; nil if all subscribers do. Clients name reply subjects
+// freely. So with rules, an answer outside the inboxes is only for the client: otherwise it could have the node publish where it may not.
+func (c *conn) audience(reply []byte) *conn {
+	if !c.open && !protocol.Private(reply) || c.inside && c.server.router.listens(&message{subject: reply, only: c}) {
+		return c
+	}
+	return nil
+}
+
+// send sends an answer to a request of this client. With rules nobody else gets it, as it has what only this client is known to be allowed to see.
+func (c *conn) send(reply string, head, data []byte) {
+	if reply == "" {
+		return
+	}
+	m := message{subject: []byte(reply), head: head, data: data, answer: true, only: c}
+	if c.open {
+		m.only = c.audience(m.subject)
+	}
+	c.server.router.deliver(&m)
+}
+
+// noResponders tells the client that nobody has got its request.
+func (c *conn) noResponders(o *protocol.Operation) {
+	if len(o.Reply) > 0 && c.options.NoResponders {
+		c.server.router.deliver(&message{subject: o.Reply, head: protocol.Status("503", "Nats-Subject: "+string(o.Subject)), only: c})
+	}
+}

@@ -1,0 +1,89 @@
+package nats
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// storingNode is a Node that stores its own messages. A stream takes only one of those with the same id.
+type storingNode interface {
+	StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) error
+}
+
+// advisory waits until the stream that captures it has stored it.
+type advisory struct {
+	*jsapi.Event
+	then func()
+}
+
+func (s *Server) tellSubscribers(e *jsapi.Event) {
+	s.router.deliver(&message{subject: []byte(e.Subject), data: e.JSON()})
+}
+
+// captures returns the node if a stream stores the event; otherwise nil.
+func (s *Server) captures(e *jsapi.Event) storingNode {
+	if !protocol.Stored([]byte(e.Subject)) || s.node.Catalog().StreamOf(e.Subject) == nil || wire.ValidSubject(e.Subject) != nil {
+		return nil
+	}
+	node, _ := s.node.(storingNode)
+	return node
+}
+
+// announce publishes an advisory, and calls then. If a stream captures the advisory, it calls then only after the stream has stored it.
+func (k *consumer) announce(e *jsapi.Event, then func()) {
+	if k.stream.server.captures(e) == nil {
+		k.stream.server.tellSubscribers(e)
+		then()
+	} else if k.advisories = append(k.advisories, advisory{e, then}); len(k.advisories) == 1 {
+		k.storeAdvisory()
+	}
+}
+
+// mostAdvisories is with how many waiting advisories a consumer stops delivering.
+const mostAdvisories = 1000
+
+// storeAdvisory begins to store the first advisory that waits. It tries until the consumer ends.
+func (k *consumer) storeAdvisory() {
+	s, a := k.stream.server, k.advisories[0]
+	id := wire.IDOf(fmt.Sprint(a.Subject, " ", k.shown.Load().Created.UnixNano(), " ", k.id.Load(), " ", a.StreamSeq))
+	s.done.Go(func() {
+		for tries := 0; ; tries++ {
+			err := s.publishEvent(a.Event, id)
+			if err == nil {
+				break
+			}
+			if tries%60 == 0 {
+				k.log.Warn("an advisory cannot be stored, so its message stays pending", zap.String("subject", a.Subject), zap.Error(err))
+			}
+			select {
+			case <-time.After(time.Second):
+			case <-k.stopped:
+				return
+			}
+		}
+		k.inbox.Do(func() {
+			if k.advisories = k.advisories[1:]; len(k.advisories) > 0 && !k.over {
+				k.storeAdvisory()
+			}
+			a.then()
+		})
+	})
+}
+
+func (s *Server) publishEvent(e *jsapi.Event, id wire.ID) error {
+	node := s.captures(e)
+	if node == nil {
+		s.tellSubscribers(e)
+		return nil
+	}
+	ctx, cancel := s.bounded()
+	defer cancel()
+	return node.StoreEvent(ctx, e.Subject, e.JSON(), id)
+}

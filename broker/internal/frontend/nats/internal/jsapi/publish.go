@@ -1,0 +1,57 @@
+package jsapi
+
+import (
+	"bytes"
+	"encoding/json"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// ReadMessage checks a message for the stream, and gives m its headers and its id. It returns what the publisher expects. mayRollUp decides about
+// the value of a rollup header. The values of the headers refer to o.
+func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, mayRollUp func(which string) error) (e Expectations, err error) {
+	if c.MaxSize >= 0 && int64(len(o.Head)+len(o.Data)) > c.MaxSize {
+		return e, Refuse(400, 10054, "message size exceeds maximum allowed")
+	}
+	if bytes.HasSuffix(o.Reply, []byte(FastSuffix)) {
+		return e, Refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
+	}
+	if len(o.Head) == 0 {
+		return Expectations{Subject: m.Subject}, nil
+	}
+	m.Headers = importnames.NATSHeaders(o.Head)
+	if err := c.CheckTTL(m.Headers); err != nil {
+		return e, err
+	}
+	for _, h := range m.Headers {
+		if refusal := RefusedHeaders[h.Name]; refusal != nil {
+			return e, refusal
+		}
+		switch h.Name {
+		case protocol.IDHeader:
+			m.ID = string(h.Value)
+		case protocol.ExpectedStream:
+			if string(h.Value) != c.Name {
+				return e, Refuse(400, 10060, "expected stream does not match")
+			}
+		case streamrules.RollupHeader:
+			if err := mayRollUp(string(h.Value)); err != nil {
+				return e, err
+			}
+		}
+	}
+	return ParseExpectations(m.Subject, m.Headers)
+}
+
+// NotStored returns the answer to a message that a stream has not stored.
+func NotStored(stream string, why *Error) []byte {
+	b, _ := json.Marshal(struct {
+		Error  *Error `json:"error"`
+		Stream string `json:"stream"`
+		Seq    uint64 `json:"seq"`
+	}{why, stream, 0})
+	return b
+}

@@ -1,0 +1,234 @@
+// Package kept stores the consumers of NATS clients in the partition of their stream.
+//
+// The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. While some node does not read notes, the JSON goes into a note of
+// the stream in the catalog, and the partition gets only the finished records. Such a consumer moves to the partition when its settings change.
+package kept
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Log has the methods of nats.Log that store consumers in the form that all versions read.
+type Log interface {
+	Stream() *cluster.Stream
+	KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error)
+	Finish(name string, id, floor uint64, offsets []uint64) error
+	ForgetConsumer(name string) error
+}
+
+// Consumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
+type Consumers struct {
+	Log    Log
+	Engine external.Keeper // nil: the log has none
+
+	Stored func(name string) (external.Stored, bool)                // nats.Log.Consumer
+	Lose   func(name string, id uint64, p *external.Progress) error // nats.LossLog.Lose, or nil
+	Change func(cluster.Notes) error                                // changes notes of the stream
+}
+
+// Name returns the name of a consumer in the partition.
+func (cs Consumers) Name(name string) string {
+	return importnames.ConsumerName(cs.Log.Stream().Name, name)
+}
+
+var errNoEngine = errors.New("this node cannot store that with a consumer")
+
+// TakesNotes returns nil if the partition can store all of a consumer.
+func (cs Consumers) TakesNotes() error {
+	if cs.Engine == nil {
+		return errNoEngine
+	}
+	return cs.Engine.TakesNotes()
+}
+
+// Claim keeps other doors from making, changing or removing the consumer with this name, until release.
+func (cs Consumers) Claim(name string) (release func()) {
+	if cs.Engine == nil {
+		return func() {}
+	}
+	return cs.Engine.Claim(cs.Name(name))
+}
+
+// State returns what the partition has under the name of a consumer, or nil.
+func (cs Consumers) State(name string) *external.Kept {
+	k, ok := external.Kept{Kind: wire.KindQueue}, false
+	if cs.Engine != nil {
+		k, ok = cs.Engine.Kept(cs.Name(name))
+	} else {
+		k.Stored, ok = cs.Stored(cs.Name(name))
+	}
+	if !ok {
+		return nil
+	}
+	return &k
+}
+
+// Settings returns the settings of a consumer with this state. It returns nil if no NATS client has made the consumer.
+func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
+	if state == nil {
+		return nil
+	}
+	_, note, _ := strings.Cut(state.Note, " ")
+	return decode(cmp.Or(note, cs.Log.Stream().Notes[external.NotePrefix+name]))
+}
+
+func decode(note string) *jsapi.Kept {
+	k := new(jsapi.Kept)
+	if json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
+		return nil
+	}
+	return k
+}
+
+// all returns the JSON of each consumer.
+func (cs Consumers) all() map[string]string {
+	all := make(map[string]string)
+	var notes map[string]string
+	if cs.Engine != nil {
+		notes = cs.Engine.Notes()
+	}
+	for name, note := range cs.Log.Stream().Notes {
+		if name, ok := strings.CutPrefix(name, external.NotePrefix); ok {
+			if _, exists := notes[cs.Name(name)]; exists || cs.Engine == nil { // an operator may have removed it
+				all[name] = note
+			}
+		}
+	}
+	for _, note := range notes {
+		if name, note, ok := strings.Cut(note, " "); ok {
+			all[name] = note
+		}
+	}
+	return all
+}
+
+// Names returns the names of the consumers, in no order.
+func (cs Consumers) Names() (names []string) {
+	for name := range cs.all() {
+		names = append(names, name)
+	}
+	return names
+}
+
+// Unasked returns the consumers that have something to do although nobody asks them for records: they push, end by themselves, or are paused.
+func (cs Consumers) Unasked() (names []string) {
+	for name, note := range cs.all() {
+		if slices.ContainsFunc([]string{`"deliver_subject"`, `"inactive_threshold"`, `"pause_until"`}, func(field string) bool { return strings.Contains(note, field) }) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// fit returns an error if a work queue cannot have a consumer beside its others.
+func (cs Consumers) fit(c *jsapi.ConsumerConfig) error {
+	all := cs.all()
+	var others []*jsapi.ConsumerConfig
+	for name, note := range all {
+		if other := decode(note); other != nil && name != c.Name {
+			others = append(others, other.Config)
+		}
+	}
+	return c.FitsWorkQueue(others, all[c.Name] == "")
+}
+
+// Keeps reports whether the cluster has to remember a consumer with these settings. It returns an error if it has to and cannot, or if the
+// stream cannot have the consumer.
+func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (bool, error) {
+	if stream.Retention == "workqueue" {
+		if err := cs.fit(c); err != nil {
+			return false, err
+		}
+	}
+	limits := stream.Retention == "limits"
+	if limits && c.Durable == "" && c.Memory {
+		return false, nil
+	}
+	err := cs.TakesNotes()
+	switch {
+	case err == nil:
+		return true, nil
+	case limits && c.Durable == "": // it lasts as long as its leader
+		return false, nil
+	case limits && c.PauseUntil == nil && c.Rate == 0 && c.Sample == "" && c.Replay == "instant": // an older leader would ignore these
+		return true, nil
+	}
+	return false, err
+}
+
+// Keep stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such consumer, it begins at from.
+func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
+	note, err := json.Marshal(k)
+	if err != nil {
+		return 0, err
+	}
+	name, config := k.Config.Name, k.Config.Native()
+	if cs.TakesNotes() != nil {
+		config.Expire = 0 // an older leader would remove the consumer while clients use it
+		if id, err = cs.Log.KeepConsumer(cs.Name(name), from, config); err != nil {
+			return 0, err
+		}
+		return id, cs.Change(cluster.Notes{external.NotePrefix + name: string(note)})
+	}
+	if id, err = cs.Engine.Keep(cs.Name(name), id, from, &config, name+" "+string(note)); err == nil {
+		_ = cs.dropNote(name) // if it stays, the partition's note hides it
+	}
+	return id, err
+}
+
+func (cs Consumers) dropNote(name string) error {
+	if cs.Log.Stream().Notes[external.NotePrefix+name] == "" {
+		return nil
+	}
+	return cs.Change(cluster.Notes{external.NotePrefix + name: ""})
+}
+
+// Store stores the progress of a consumer. Error: external.ErrMoved.
+func (cs Consumers) Store(name string, id uint64, u *ledger.Update) error {
+	if cs.TakesNotes() == nil {
+		return cs.Engine.Store(cs.Name(name), id, &u.Progress)
+	}
+	if cs.Lose != nil && (u.Lost.Count > 0 || u.Told > 0) {
+		if err := cs.Lose(cs.Name(name), id, &u.Progress); err != nil {
+			return err
+		}
+		u.Progress = external.Progress{Done: u.Done} // the loss must not count again
+	}
+	return cs.Log.Finish(cs.Name(name), id, u.Done[0].End, u.Finished)
+}
+
+// Restart has a consumer get all records from an offset on again, and returns its new ID.
+func (cs Consumers) Restart(name string, id, offset uint64) (uint64, error) {
+	if cs.Engine == nil {
+		return 0, errNoEngine
+	}
+	return cs.Engine.Restart(cs.Name(name), id, offset)
+}
+
+// Watch has operators see the use of a consumer, until stop.
+func (cs Consumers) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
+	if cs.Engine == nil {
+		return func() {}
+	}
+	return cs.Engine.Watch(cs.Name(name), use)
+}
+
+// Forget removes a consumer. It is no error if there is none.
+func (cs Consumers) Forget(name string) error {
+	if err := cs.dropNote(name); err != nil {
+		return err
+	}
+	return cs.Log.ForgetConsumer(cs.Name(name))
+}

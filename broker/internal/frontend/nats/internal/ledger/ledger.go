@@ -1,0 +1,490 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Ledger has the state of one consumer. Only one goroutine at a time may use it. Its methods take the lock of the index, except for those whose
+// names end in Locked.
+type Ledger struct {
+	// Exhausted is called for a record that has used up max_deliver. The record stays pending until GiveUp.
+	Exhausted func(offset uint64, deliveries int)
+
+	Delivered jsapi.Place // the number of deliveries, and the sequence of the newest record among them
+	floor     jsapi.Place // moves as that of nats-server does, so it can be lower than it has to be
+
+	mu     sync.Locker // guards index and cursor
+	index  *subjectindex.Index
+	cursor subjectindex.Cursor
+	hidden uint64 // how many offsets of the index had no record at the last sweep
+	config *jsapi.ConsumerConfig
+
+	pending []*delivery       // ascending
+	again   []*delivery       // those to be delivered again, in order
+	due     time.Time         // no pending record is due before
+	spent   []uint64          // the newest records that have used up max_deliver, and that the stream still has; ascending
+	older   offsets.Range     // has those that spent has no room for
+	resumed uint64            // an earlier leader may have delivered the records below this offset
+	untold  subjectindex.Loss // no client knows of it yet
+
+	unsaved
+}
+
+// delivery is a record that a client has got and has not acknowledged.
+type delivery struct {
+	offset  uint64
+	number  uint64 // of its first delivery
+	count   int    // how often it was delivered
+	due     time.Time
+	failed  int    // how many deliveries have failed
+	why     string // the last one has
+	queued  bool   // it stands in again
+	leaving bool   // it is finished as soon as its advisory is stored
+	saved   bool
+}
+
+// DeliveryBytes is about how much memory a pending record needs.
+const DeliveryBytes = 128
+
+// mostSpent is how many records that have used up max_deliver count as redelivered.
+const mostSpent = 1000
+
+// New returns the ledger of a consumer. mu guards the index. The caller goes on with BeginLocked or RestoreLocked, and ends with Close.
+func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
+	return &Ledger{mu: mu, config: c, cursor: subjectindex.Cursor{Want: subjectindex.NewSelection(c.AllFilters()...)}}
+}
+
+// BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many records of each subject the
+// stream keeps.
+func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
+	c, oldest := &l.cursor, x.Oldest()
+	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
+		oldest = lost.Start
+	}
+	lastOfAll := max(x.Next, 1) - 1
+	switch l.config.Deliver {
+	case "new":
+		c.Next = x.Next
+	case "last":
+		if c.Next = lastOfAll; len(l.config.AllFilters()) > 0 {
+			c.Next, _ = x.Newest(c.Want)
+		}
+	case "by_start_sequence":
+		c.Next = l.config.StartSeq - 1
+	case "by_start_time":
+		c.Next = timed
+	case "last_per_subject":
+		if latest != 1 {
+			x.Each(c.Want, func(s *subjectindex.Subject) { c.Only = append(c.Only, s.Last) })
+			slices.Sort(c.Only)
+			if c.Next = lastOfAll; len(c.Only) > 0 {
+				c.Next = x.Next
+			}
+		}
+	}
+	l.index, c.Next = x, max(c.Next, oldest)
+	l.from = l.openFromLocked(0)
+	l.Delivered.Stream, l.floor.Stream = l.from, l.from
+	x.Open(c)
+}
+
+// Close ends the counting in the index.
+func (l *Ledger) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.index != nil {
+		delete(l.index.Cursors, &l.cursor)
+	}
+}
+
+// Configure changes the settings. Another ack wait also holds for the records that clients have.
+func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
+	has := l.config
+	l.config = next
+	for _, d := range l.pending {
+		if longer := next.Wait(d.count) - has.Wait(d.count); longer != 0 && d.failed < d.count {
+			l.extend(d, d.due.Add(longer))
+		}
+	}
+	if slices.Equal(has.AllFilters(), next.AllFilters()) {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := &l.cursor
+	c.Want = subjectindex.NewSelection(next.AllFilters()...)
+	c.Only = slices.DeleteFunc(c.Only, func(offset uint64) bool { return !l.wantsLocked(offset) })
+	l.index.Open(c)
+}
+
+// Reset forgets all deliveries, and goes on at an offset.
+func (l *Ledger) Reset(offset uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cursor = subjectindex.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
+	l.index.Open(&l.cursor)
+	l.Delivered, l.floor = jsapi.Place{Stream: offset}, jsapi.Place{Stream: offset}
+	l.pending, l.again, l.spent, l.due, l.resumed, l.untold = nil, nil, nil, time.Time{}, 0, subjectindex.Loss{}
+	l.older = offsets.Range{}
+	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
+}
+
+// NotDeleted returns the offset, or the start of the stream if that is later.
+func (l *Ledger) NotDeleted(offset uint64) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(offset, l.index.Deleted)
+}
+
+// Matches reports whether the filters match a subject.
+func (l *Ledger) Matches(subject string) bool { return l.cursor.Want.Matches(subject) }
+
+// wantsLocked reports whether the stream has a record at the offset, and the filters match it.
+func (l *Ledger) wantsLocked(offset uint64) bool {
+	id := l.index.At(offset)
+	return id != 0 && l.cursor.Want.Wants(l.index, id)
+}
+
+// search returns the position of the first pending record from an offset on.
+func (l *Ledger) search(offset uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(l.pending, offset, func(d *delivery, offset uint64) int { return cmp.Compare(d.offset, offset) })
+}
+
+func (l *Ledger) find(offset uint64) *delivery {
+	if at, found := l.search(offset); found {
+		return l.pending[at]
+	}
+	return nil
+}
+
+// Full reports whether clients have to acknowledge something before they get new records.
+func (l *Ledger) Full() bool {
+	return l.config.MaxAckPending > 0 && len(l.pending) >= l.config.MaxAckPending
+}
+
+// Offer is a record that may be delivered.
+type Offer struct {
+	Offset     uint64
+	Deliveries int    // with this one
+	Left       uint64 // records after it that were never delivered
+}
+
+// Next returns the next record to deliver. It returns one for the first time only if room agrees to another pending one. The caller goes on with
+// Hand, GiveBack or Pass.
+func (l *Ledger) Next(room func() bool) (o Offer, ok bool) {
+	for len(l.again) > 0 && l.isExhausted(l.again[0]) {
+		l.exhaust(l.again[0])
+	}
+	if len(l.again) == 0 && (l.Full() || len(l.pending) > 0 && !room()) {
+		return o, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.again) > 0 {
+		return Offer{l.again[0].offset, l.again[0].count + 1, l.cursor.Left}, true
+	}
+	from := l.cursor.Next
+	o.Offset, o.Left, ok = l.index.Take(&l.cursor)
+	l.untold.Add(l.index.LostIn(from, l.cursor.Next))
+	o.Deliveries = 1
+	return o, ok
+}
+
+// GiveBack undoes Next. It returns true if the record comes from the cursor once more.
+func (l *Ledger) GiveBack(offset uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := &l.cursor
+	if l.find(offset) != nil || l.index.At(offset) == 0 {
+		return false
+	}
+	c.Only = slices.Insert(c.Only, 0, offset)
+	c.Left++
+	return true
+}
+
+// Pass finishes the record of Next, which cannot be read. If it is lost on all replicas, the next message tells the client.
+func (l *Ledger) Pass(offset uint64, lost bool) {
+	if lost {
+		l.untold.Add(subjectindex.Loss{Start: offset, End: offset + 1, Count: 1})
+	}
+	if d := l.find(offset); d != nil {
+		l.finish(d)
+	} else {
+		l.done(offset)
+	}
+}
+
+// Hand notes that the record of Next is delivered, with what Missed has returned.
+func (l *Ledger) Hand(offset uint64, now time.Time) {
+	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}
+	if l.untold.Start < l.untold.End {
+		l.update.Told, l.untold = l.untold.End, subjectindex.Loss{}
+	}
+	if l.config.Ack == "none" {
+		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
+		l.done(offset)
+		l.acked(offset)
+		return
+	}
+	d := l.find(offset)
+	if d == nil {
+		d = l.add(offset, l.Delivered.Consumer)
+	}
+	l.unqueue(d)
+	d.count++
+	l.extend(d, now.Add(l.config.Wait(d.count)))
+}
+
+func (l *Ledger) add(offset, number uint64) *delivery {
+	d := &delivery{offset: offset, number: number}
+	at, _ := l.search(offset)
+	l.pending = slices.Insert(l.pending, at, d)
+	return d
+}
+
+// extend sets until when a client has a record.
+func (l *Ledger) extend(d *delivery, until time.Time) {
+	if d.due = until; l.due.IsZero() || until.Before(l.due) {
+		l.due = until
+	}
+	d.saved, l.changed = false, true
+}
+
+func (l *Ledger) unqueue(d *delivery) {
+	if d.queued {
+		d.queued, l.again = false, without(l.again, slices.Index(l.again, d))
+	}
+}
+
+// without removes an element. It moves the shorter side, because most acks are for the oldest records.
+func without(all []*delivery, at int) []*delivery {
+	if at >= len(all)/2 {
+		return slices.Delete(all, at, at+1)
+	}
+	copy(all[1:], all[:at])
+	all[0] = nil
+	return all[1:]
+}
+
+// drop removes a pending record, and returns the position that it had.
+func (l *Ledger) drop(d *delivery) (at int) {
+	l.unqueue(d)
+	at, _ = l.search(d.offset)
+	l.pending = without(l.pending, at)
+	l.done(d.offset)
+	return at
+}
+
+// finish removes a pending record, and moves the ack floor.
+func (l *Ledger) finish(d *delivery) {
+	switch at := l.drop(d); {
+	case at == 0 && l.config.Ack == "all":
+		l.floor.Consumer, l.floor.Stream = d.number, d.offset+1
+	case len(l.pending) == 0:
+		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
+	case at == 0 && d.number <= l.floor.Consumer+1:
+		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), l.pending[0].offset
+	}
+}
+
+// Due returns when TakeBack has something to do; zero: never.
+func (l *Ledger) Due() time.Time { return l.due }
+
+// HeldUntil returns when the last pending record is due.
+func (l *Ledger) HeldUntil() (last time.Time) {
+	for _, d := range l.pending {
+		if d.due.After(last) {
+			last = d.due
+		}
+	}
+	return last
+}
+
+// TakeBack finds the records that were not acknowledged in time.
+func (l *Ledger) TakeBack(now time.Time) {
+	if l.due.IsZero() || l.due.After(now) {
+		return
+	}
+	l.due = time.Time{}
+	for _, d := range slices.Clone(l.pending) {
+		switch {
+		case d.queued || d.leaving:
+		case d.due.After(now):
+			if l.due.IsZero() || d.due.Before(l.due) {
+				l.due = d.due
+			}
+		case l.isExhausted(d):
+			l.exhaust(d)
+		default:
+			l.fail(d, "no answer within the ack wait")
+			d.queued, l.again = true, append(l.again, d)
+		}
+	}
+}
+
+// fail notes why the last delivery has failed, unless that is known.
+func (l *Ledger) fail(d *delivery, why string) {
+	if d.failed < d.count {
+		d.failed, d.why = d.count, why
+	}
+}
+
+func (l *Ledger) isExhausted(d *delivery) bool {
+	return l.config.MaxDeliver > 0 && d.count >= l.config.MaxDeliver
+}
+
+func (l *Ledger) exhaust(d *delivery) {
+	l.unqueue(d)
+	d.leaving = true
+	l.Exhausted(d.offset, d.count)
+}
+
+// GiveUp finishes a record for which Exhausted was called.
+func (l *Ledger) GiveUp(offset uint64) {
+	d := l.find(offset)
+	if d == nil || !d.leaving {
+		return
+	}
+	l.drop(d)
+	if at, found := slices.BinarySearch(l.spent, offset); !found {
+		l.spent = slices.Insert(l.spent, at, offset)
+		l.retire(len(l.spent) - mostSpent)
+	}
+}
+
+// retire moves the oldest count records of spent to older.
+func (l *Ledger) retire(count int) {
+	if count <= 0 {
+		return
+	}
+	if l.older.End == 0 || l.spent[0] < l.older.Start {
+		l.older.Start = l.spent[0]
+	}
+	l.older.End, l.spent = max(l.older.End, l.spent[count-1]+1), l.spent[count:]
+}
+
+// cheapSweep is up to how many pending records Follow looks for deleted ones each time.
+const cheapSweep = 4096
+
+// Follow brings the ledger up to date with what the stream has deleted.
+func (l *Ledger) Follow() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.pending) <= cheapSweep || l.Full() {
+		l.sweepLocked()
+	}
+	l.followRetentionLocked()
+}
+
+// sweepLocked stops waiting for the acks of records that the stream has removed.
+func (l *Ledger) sweepLocked() {
+	x := l.index
+	if l.hidden == x.Next-x.Seen {
+		return
+	}
+	l.hidden = x.Next - x.Seen
+	var gone []*delivery
+	for _, d := range l.pending {
+		if x.At(d.offset) == 0 {
+			gone = append(gone, d)
+		}
+	}
+	for _, d := range gone {
+		l.finish(d)
+	}
+	l.spent = slices.DeleteFunc(l.spent, func(offset uint64) bool { return x.At(offset) == 0 })
+	if l.older.End <= x.Oldest() {
+		l.older = offsets.Range{}
+	}
+}
+
+// Purged moves the positions past what a purge has deleted, as nats-server does. filter is that of the purge, or empty.
+func (l *Ledger) Purged(filter string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	x, filters := l.index, l.config.AllFilters()
+	to := x.Oldest()
+	if filter != "" && len(filters) > 0 {
+		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+			return
+		}
+		if !slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) }) {
+			to, _ = x.Find(to, subjectindex.NewSelection(filter))
+		}
+	}
+	l.sweepLocked()
+	l.untold.Add(x.LostIn(l.cursor.Next, to))
+	l.cursor.Next, l.Delivered.Stream, l.changed = max(l.cursor.Next, to), max(l.Delivered.Stream, to), true
+	if len(l.pending) == 0 {
+		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
+		l.retire(len(l.spent))
+	} else if l.floor.Stream < to {
+		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), to
+	}
+}
+
+// Missed returns the lost records of which no client knows.
+func (l *Ledger) Missed() (lost subjectindex.Loss, some bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.takeMissedLocked()
+	return l.untold, l.untold.Start < l.untold.End
+}
+
+// Describe sets the positions and the counts.
+func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sweepLocked()
+	info.Delivered, info.Floor, info.Pending = l.Delivered, l.floor, l.cursor.Left
+	info.Delivered.Active, info.Floor.Active = info.Delivered.Active.UTC(), info.Floor.Active.UTC()
+	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
+	if info.AckPending = len(l.pending); l.config.MaxDeliver != 1 {
+		info.Redelivered = len(l.spent)
+	}
+	for _, d := range l.pending {
+		if d.count > 1 {
+			info.Redelivered++
+		}
+	}
+}
+
+// Floor returns the offset at which a reset without a sequence goes on: the ack floor, or after records that were given up since.
+func (l *Ledger) Floor() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.pending) > 0 && l.pending[0].number <= l.floor.Consumer+1 {
+		return min(l.floor.Stream, l.openFromLocked(0))
+	}
+	return min(l.Delivered.Stream, l.openFromLocked(0))
+}
+
+// OldestFailure describes the oldest pending record. It has no Deliveries if none has failed.
+func (l *Ledger) OldestFailure() (f consumers.Failure) {
+	if len(l.pending) > 0 {
+		d := l.pending[0]
+		f = consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.failed), Reason: d.why}
+	}
+	return f
+}
+
+// Size returns about how much memory the ledger needs.
+func (l *Ledger) Size() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	size := DeliveryBytes*len(l.pending) + 8*(len(l.update.Finished)+len(l.update.Acked)+len(l.spent)+len(l.cursor.Only))
+	if l.cursor.Want != nil {
+		size += len(l.cursor.Want.Known)
+	}
+	return int64(size)
+}

@@ -1,0 +1,240 @@
+package ledger
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
+)
+
+// world is a stream with one consumer, and the state of their partition.
+type world struct {
+	*Ledger
+	t      *testing.T
+	x      *subjectindex.Index
+	config *jsapi.ConsumerConfig
+	state  consumers.State
+	now    time.Time
+}
+
+func newWorld(t *testing.T, c jsapi.ConsumerConfig, subjects ...string) *world {
+	w := &world{t: t, x: subjectindex.New(0, 0), config: &c, now: time.UnixMilli(1e12)}
+	w.publish(subjects...)
+	w.open().BeginLocked(w.x, 0, 0)
+	w.apply(func(out *consumers.Commands) { out.ConfigureNoted("c", w.From(), new(c.Native()), "note") })
+	w.BeginSaving()
+	return w
+}
+
+func (w *world) open() *Ledger {
+	w.Ledger = New(new(sync.Mutex), w.config)
+	w.Exhausted = func(offset uint64, _ int) { w.GiveUp(offset) }
+	return w.Ledger
+}
+
+func (w *world) publish(subjects ...string) {
+	for _, s := range subjects {
+		w.x.Add(w.x.Next, []byte(s), 0)
+	}
+}
+
+func (w *world) apply(add func(*consumers.Commands)) {
+	var out consumers.Commands
+	add(&out)
+	for _, entry := range out.Entries() {
+		if err := w.state.Apply(entry); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+}
+
+func (w *world) save() *Update {
+	u := w.Take()
+	w.apply(func(out *consumers.Commands) {
+		for _, r := range u.Done {
+			out.Done(1, r)
+		}
+		for _, f := range u.Failures {
+			out.Failed(1, &f)
+		}
+		out.Mark(1, u.Mark)
+	})
+	return u
+}
+
+// restart forgets what is not saved.
+func (w *world) restart() {
+	c := w.state.Consumer("c")
+	k := &external.Kept{Stored: external.Stored{From: c.Floor, To: c.End()}, Note: c.Note, Mark: c.Mark, Failures: c.Failures()}
+	for _, r := range c.Left(c.Floor, k.To) {
+		for offset := r.Start; offset < r.End; offset++ {
+			k.Open = append(k.Open, offset)
+		}
+	}
+	w.Close()
+	w.open().RestoreLocked(w.x, k)
+}
+
+// deliver returns the ack of the next record, or nil.
+func (w *world) deliver() *jsapi.Ack {
+	w.Follow()
+	w.TakeBack(w.now)
+	o, ok := w.Next(func() bool { return true })
+	if !ok {
+		return nil
+	}
+	w.Hand(o.Offset, w.now)
+	return &jsapi.Ack{Offset: o.Offset, Deliveries: o.Deliveries, Number: w.Delivered.Consumer}
+}
+
+func (w *world) info() string {
+	var i jsapi.ConsumerInfo
+	w.Describe(&i)
+	return fmt.Sprintf("delivered %d/%d, floor %d/%d, left %d, pending %d, redelivered %d", i.Delivered.Consumer, i.Delivered.Stream, i.Floor.Consumer,
+		i.Floor.Stream, i.Pending, i.AckPending, i.Redelivered)
+}
+
+// A consumer that restarts from what it has saved does the same as one that runs on. Some of its stores fail.
+func TestRestartsChangeNothing(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		subject := func() string { return []string{"a.1", "a.2", "b"}[r.IntN(3)] }
+		c := jsapi.ConsumerConfig{Ack: []string{"explicit", "explicit", "all", "none"}[r.IntN(4)], AckWait: 10 * time.Second, MaxDeliver: r.IntN(4),
+			Deliver: []string{"all", "last_per_subject"}[r.IntN(2)], Filter: []string{"a.*", ">"}[r.IntN(2)], MaxAckPending: r.IntN(8)}
+		first := []string{subject(), subject(), subject(), subject(), subject()}
+		steady, shaky := newWorld(t, c, first...), newWorld(t, c, first...)
+		var held []*jsapi.Ack
+		for step := range 200 {
+			both := func(f func(*world)) { f(steady); f(shaky) }
+			switch n := r.IntN(20); {
+			case n < 5:
+				s := subject()
+				both(func(w *world) { w.publish(s) })
+			case n < 11:
+				a, b := steady.deliver(), shaky.deliver()
+				if fmt.Sprint(a) != fmt.Sprint(b) {
+					t.Fatalf("seed %d, step %d: got %+v, want %+v", seed, step, b, a)
+				}
+				if a != nil {
+					held = append(held, a)
+				}
+			case n < 15 && len(held) > 0:
+				a, refused := *held[r.IntN(len(held))], r.IntN(3) == 0
+				a.Delay = time.Duration(1+r.IntN(20)) * time.Second
+				both(func(w *world) {
+					if refused {
+						w.Refuse(&a, w.now)
+					} else {
+						w.Acknowledge(&a, w.now)
+					}
+				})
+			case n == 15 && len(steady.again) == 0: // the order of records that are due at different times is not stored
+				both(func(w *world) { w.now = w.now.Add(4 * time.Second) })
+			case n == 16:
+				offset := r.Uint64N(steady.x.Next)
+				both(func(w *world) { w.x.Hide(offset) })
+			case n == 17:
+				shaky.Return(shaky.Take())
+			case n == 18:
+				shaky.save()
+			case n == 19:
+				shaky.save()
+				shaky.restart()
+			}
+			if got, want := shaky.info(), steady.info(); got != want {
+				t.Fatalf("seed %d, step %d:\ngot  %s\nwant %s", seed, step, got, want)
+			}
+		}
+	}
+}
+
+func TestStateStaysSmall(t *testing.T) {
+	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Hour, Filter: "a"}, "a")
+	w.deliver() // is never acknowledged
+	for range 1000 {
+		w.publish("b", "a", "b")
+		a := w.deliver()
+		w.save()
+		w.Acknowledge(a, w.now)
+		if u := w.save(); len(u.Done) > 2 || len(u.Failures) > 0 || !slices.Equal(u.Acked, []uint64{a.Offset}) {
+			t.Fatalf("the update is %+v", u)
+		}
+	}
+	if size := len(w.state.Snapshot()); size > 80 {
+		t.Errorf("the state has %d bytes", size)
+	}
+}
+
+// After a kill, acks count for deliveries that were not stored. The numbers of deliveries go on above those that the acks have.
+func TestAcksOfUnsavedDeliveries(t *testing.T) {
+	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Hour}, "a", "a", "a")
+	_, second, third := w.deliver(), w.deliver(), w.deliver()
+	w.restart()
+	third.Delay = time.Minute
+	w.Refuse(third, w.now)
+	w.Acknowledge(second, w.now)
+	if got, want := w.info(), "delivered 3/3, floor 0/0, left 1, pending 1, redelivered 0"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if a, b := w.deliver(), w.deliver(); *a != (jsapi.Ack{Offset: 0, Deliveries: 1, Number: 4}) || b != nil {
+		t.Errorf("got %+v and %+v", a, b)
+	}
+	w.now = w.now.Add(time.Minute)
+	if a := w.deliver(); *a != (jsapi.Ack{Offset: 2, Deliveries: 2, Number: 5}) {
+		t.Errorf("after the delay: %+v", a)
+	}
+}
+
+// A work queue drops what Acked has. That includes a late ack, but nothing that the consumer has given up, does not read, or has not got.
+func TestWhatCountsAsAcknowledged(t *testing.T) {
+	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Second, MaxDeliver: 1, Filter: "a"}, "a", "b", "a")
+	late, _ := w.deliver(), w.deliver()
+	w.publish("a")
+	w.now = w.now.Add(time.Second)
+	w.TakeBack(w.now)
+	for _, a := range []*jsapi.Ack{late, {Offset: 1}, {Offset: 3}} {
+		w.Acknowledge(a, w.now)
+	}
+	if u := w.save(); !slices.Equal(u.Acked, []uint64{0}) || !slices.Equal(u.Finished, []uint64{0, 2}) {
+		t.Errorf("the update is %+v", u)
+	}
+}
+
+func TestPace(t *testing.T) {
+	now, stored := time.Unix(1000, 0), time.Unix(5, 0)
+	p, c := Pace{Replayed: 2}, &jsapi.ConsumerConfig{Replay: "original"}
+	p.Sent(c, stored, 1, now)
+	if old, later := p.Earliest(c, 1, stored.Add(time.Minute), 1), p.Earliest(c, 2, stored.Add(time.Minute), 1); !old.Equal(now.Add(time.Minute)) || !later.IsZero() {
+		t.Errorf("an old record comes at %v, and a new one at %v", old, later)
+	}
+	c = &jsapi.ConsumerConfig{Rate: 8000}
+	p.Sent(c, stored, protocol.MaxPayload, now)
+	if at := p.Earliest(c, 2, stored, 3000); !at.Equal(now.Add(3 * time.Second)) {
+		t.Errorf("3000 bytes come after %v", at.Sub(now))
+	}
+}
+
+// The mark has every record that was given up, also beyond mostSpent and after a restart.
+func TestMarkHasAllGivenUp(t *testing.T) {
+	const count = mostSpent + 5
+	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Second, MaxDeliver: 1}, slices.Repeat([]string{"a"}, count+1)...)
+	for range count {
+		o, _ := w.Next(func() bool { return true })
+		w.Hand(o.Offset, w.now)
+	}
+	w.TakeBack(w.now.Add(time.Minute))
+	w.save()
+	w.restart()
+	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != mostSpent {
+		t.Errorf("the mark has %v, and lists %d records", m.GivenUp(), len(m.Spent))
+	}
+}

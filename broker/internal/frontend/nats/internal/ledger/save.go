@@ -1,0 +1,201 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// Update is what the cluster does not know yet.
+type Update struct {
+	external.Progress
+	Finished []uint64 // records that Done has for the first time, without those that the filters leave out
+	Acked    []uint64 // records that a client has acknowledged or terminated
+}
+
+// unsaved is what a ledger needs to make the next Update.
+type unsaved struct {
+	saves   bool // the cluster remembers the consumer
+	update  Update
+	from    uint64 // all records below it are finished or lost
+	through uint64 // earlier updates have all finished records below this offset, except for update.Finished
+	changed bool
+	urgent  bool
+}
+
+func (l *Ledger) done(offset uint64) {
+	if l.changed = true; l.saves {
+		l.update.Finished = append(l.update.Finished, offset)
+	}
+}
+
+func (l *Ledger) acked(offset uint64) {
+	l.unspend(offset)
+	if l.changed = true; l.saves {
+		l.update.Acked = append(l.update.Acked, offset)
+	}
+}
+
+// BeginSaving has Take return all that the cluster does not know of a consumer that it has just made at From.
+func (l *Ledger) BeginSaving() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.saves, l.changed = true, l.Delivered.Consumer > 0 || len(l.cursor.Only) > 0
+}
+
+// Unsaved reports whether Take has something, and whether that should be stored at once. That is so for a delay, and with eager for acks.
+func (l *Ledger) Unsaved(eager bool) (some, urgent bool) {
+	return l.saves && l.changed, l.saves && (l.urgent || eager && len(l.update.Acked) > 0)
+}
+
+// Saves reports whether the cluster remembers the consumer.
+func (l *Ledger) Saves() bool { return l.saves }
+
+// From returns the offset below which all records are finished.
+func (l *Ledger) From() uint64 { return l.from }
+
+func (l *Ledger) takeMissedLocked() {
+	if missed := l.cursor.Missed; missed.Count > 0 {
+		l.cursor.Missed, l.changed = subjectindex.Loss{}, true
+		l.untold.Add(missed)
+		l.update.Lost.Add(missed)
+	}
+}
+
+// followRetentionLocked keeps the stored position at the start of the stream or above. Otherwise records that the filters have left out would count
+// as lost after a restart.
+func (l *Ledger) followRetentionLocked() {
+	l.takeMissedLocked()
+	if x := l.index; x.Deleted > l.from {
+		if l.from, l.changed = x.Deleted, true; l.cursor.Left == 0 && len(l.pending) == 0 {
+			l.from = max(l.from, x.Next)
+		}
+	}
+}
+
+// openFromLocked returns the first record from an offset on that is pending or that the cursor has put aside. If there is none, it returns where
+// the cursor is.
+func (l *Ledger) openFromLocked(offset uint64) uint64 {
+	open := l.cursor.Next
+	if at, _ := l.search(offset); at < len(l.pending) {
+		open = min(open, l.pending[at].offset)
+	}
+	if at, _ := slices.BinarySearch(l.cursor.Only, offset); at < len(l.cursor.Only) {
+		open = min(open, l.cursor.Only[at])
+	}
+	return open
+}
+
+// gapLocked returns the range from after the last open record below an offset to the next open one.
+func (l *Ledger) gapLocked(offset uint64) consumers.Range {
+	gap := consumers.Range{End: l.openFromLocked(offset)}
+	if at, _ := l.search(offset); at > 0 {
+		gap.Start = l.pending[at-1].offset + 1
+	}
+	if at, _ := slices.BinarySearch(l.cursor.Only, offset); at > 0 {
+		gap.Start = max(gap.Start, l.cursor.Only[at-1]+1)
+	}
+	return gap
+}
+
+// Take returns what has changed since the last call. If the caller cannot store it, it calls Return.
+func (l *Ledger) Take() *Update {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.followRetentionLocked()
+	u := l.update
+	l.from = max(l.from, l.openFromLocked(0))
+	u.Done = []consumers.Range{{End: l.from}}
+	at := l.from
+	cover := func(offset uint64) {
+		gap := l.gapLocked(offset)
+		if at = gap.End + 1; !gap.Empty() {
+			u.Done = append(u.Done, gap)
+		}
+	}
+	slices.Sort(u.Finished)
+	for _, offset := range u.Finished {
+		if offset >= at && offset < l.through {
+			cover(offset)
+		}
+	}
+	for at = max(at, l.through); at < l.cursor.Next; {
+		cover(at)
+	}
+	for _, d := range l.pending {
+		if !d.saved {
+			d.saved = true
+			due := d.due.Add(time.Millisecond - 1).UnixMilli() // never too early
+			u.Failures = append(u.Failures, consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.count), Due: max(due, 0), Reason: d.why, Number: d.number})
+		}
+	}
+	u.Mark = external.Mark{Positions: [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.from}, Older: l.older, Spent: l.spent}.Encode()
+	l.unsaved = unsaved{saves: l.saves, from: l.from, through: l.cursor.Next}
+	return &u
+}
+
+// Return takes back an update that could not be stored. The next one has all of it.
+func (l *Ledger) Return(u *Update) {
+	l.update.Finished, l.update.Acked = append(u.Finished, l.update.Finished...), append(u.Acked, l.update.Acked...)
+	l.update.Lost.Add(u.Lost)
+	l.update.Told, l.through, l.changed = max(l.update.Told, u.Told), 0, true
+	for _, d := range l.pending {
+		d.saved = false
+	}
+}
+
+// RestoreLocked has the consumer go on where the cluster says.
+func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
+	c := &l.cursor
+	l.index, l.resumed, l.from, l.through = x, x.Next, k.From, k.To
+	l.saves = true
+	open, to := slices.Clone(k.Open), k.To
+	for _, f := range k.Failures {
+		if f.Number == 0 || f.Offset >= x.Next { // of a native worker
+			continue
+		}
+		for ; to <= f.Offset; to++ {
+			open = append(open, to)
+		}
+		d := l.add(f.Offset, f.Number)
+		if d.count, d.why = max(int(f.Deliveries), 1), f.Reason; d.why != "" {
+			d.failed = d.count
+		}
+		l.extend(d, time.UnixMilli(f.Due))
+		d.saved, l.changed = true, false
+	}
+	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
+	l.untold = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
+	c.Next, c.Missed = max(to, x.First), x.MissedSince(open, to)
+	for _, offset := range open {
+		if l.untold.Add(x.LostIn(offset, offset+1)); l.wantsLocked(offset) {
+			c.Only = append(c.Only, offset)
+		}
+	}
+	x.Open(c)
+
+	m, marked := external.DecodeMark(k.Mark)
+	at := m.Positions
+	switch {
+	case marked:
+		l.Delivered, l.floor = jsapi.Place{Consumer: at[0], Stream: at[1]}, jsapi.Place{Consumer: at[2], Stream: at[3]}
+		l.older, l.spent = m.Older, m.Spent
+	case k.Note == "": // an older version has stored it, and has not counted
+		l.Delivered = jsapi.Place{Consumer: x.Count(x.First, c.Want) - c.Left, Stream: to}
+		l.floor.Consumer = l.Delivered.Consumer
+	}
+	if k.From > at[4] { // the consumer has not finished these records itself
+		if !marked || k.From > x.Oldest() { // an operator has, and not retention
+			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
+		}
+		if l.floor = l.Delivered; len(l.pending) > 0 {
+			l.floor = jsapi.Place{Consumer: l.pending[0].number - 1, Stream: l.pending[0].offset}
+		}
+	}
+	l.hidden = x.Next - x.Seen + 1 // so that it sweeps
+	l.sweepLocked()
+}

@@ -1,0 +1,233 @@
+// Package outbox keeps the bytes that wait for a client, and writes them. A sender never waits for the client.
+package outbox
+
+import (
+	"io"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+)
+
+// Box has what waits for a client. Any goroutine may add to it; one writes.
+type Box struct {
+	unsent   func(more int64) (most int64) // see Init
+	overflow func()
+
+	mu      sync.Mutex                   // guards the fields below
+	drained *sync.Cond                   // less waits than before, or no more will come
+	ready   *sync.Cond                   // there is something to write, or no more will come
+	bytes   []byte                       // to be written next
+	least   int64                        // so many bytes may wait, whatever the node says
+	writing int                          // bytes that are being written
+	counted int64                        // bytes that the node counts for this connection
+	began   time.Time                    // when writing the present part began; zero: nothing is being written
+	crept   time.Time                    // see Crept
+	slowed  bool                         // the node itself has held back a part since the box was last empty
+	ended   bool                         // nothing can be added any more
+	roomy   map[chan<- struct{}]struct{} // wait until little is left
+}
+
+const (
+	// smallBuffers is how many bytes both buffers may have together without being counted.
+	smallBuffers = 8 << 10
+	// largestBuffer is up to which size a buffer is used again.
+	largestBuffer = 128 << 10
+	// writePart is how many bytes one write has. So the node notices whether a client reads.
+	writePart = 64 << 10
+	// countStep is how far the count of the node may be wrong for one connection.
+	countStep = 16 << 10
+	// littleUnsent is up to how many bytes may wait for a client when more records are read for it.
+	littleUnsent = 512 << 10
+	// hopeless is after how long a write no longer makes senders pause.
+	hopeless = time.Second
+)
+
+// Init prepares an empty box. unsent tells the node that more bytes wait, or fewer, and returns how many may wait. overflow runs in a goroutine
+// of its own if more wait than that.
+func (b *Box) Init(unsent func(more int64) (most int64), overflow func()) {
+	b.unsent, b.overflow = unsent, overflow
+	b.ready, b.drained = sync.NewCond(&b.mu), sync.NewCond(&b.mu)
+}
+
+// Begin sets the first bytes, before another goroutine uses the box. least is how many bytes may wait, whatever the node says.
+func (b *Box) Begin(first []byte, least int64) { b.bytes, b.least = first, least }
+
+// Add has put append to what waits. It sets ahead, unless that is nil, if the sender should pause. It returns false if the connection has ended.
+// A client that leaves too much unread is disconnected, without a word: clients give up for good after an error that they do not know.
+func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ended {
+		return false
+	}
+	before := len(b.bytes)
+	b.bytes = put(b.bytes)
+	waits := int64(len(b.bytes) + b.writing)
+	more := waits - b.counted
+	if more < countStep && more > -countStep {
+		more = 0
+	}
+	b.counted += more
+	most := max(b.unsent(more), b.least)
+	if waits > most && (most < protocol.MaxPayload || int64(before+b.writing) > most) { // one message may exceed the limit, unless memory is short
+		b.bytes, b.ended = nil, true
+		go b.overflow()
+		return false
+	}
+	if ahead != nil && waits > most/4 && !b.slowed && (b.began.IsZero() || time.Since(b.began) < hopeless) {
+		*ahead = true
+	}
+	if before == 0 {
+		b.ready.Signal()
+	}
+	return true
+}
+
+// AwaitRoom waits while much is unread.
+func (b *Box) AwaitRoom() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for !b.ended && len(b.bytes)+b.writing > littleUnsent {
+		b.drained.Wait()
+	}
+}
+
+// Pace waits until the client may get more bytes, and returns how many of the next ones, up to most. all is how many wait. It calls waiting before each pause.
+// Such a pause is no fault of the client, and no sender pauses for it: that would slow others down to the rate of this client.
+type Pace func(most, all int, waiting func()) int
+
+// Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
+func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
+	defer b.finish()
+	waiting := func() {
+		b.mu.Lock()
+		b.slowed = true
+		b.mu.Unlock()
+	}
+	var spare []byte
+	kept := smallBuffers // bytes that both buffers may have while nothing waits
+	for {
+		if cap(spare) > largestBuffer {
+			spare = nil
+		}
+		b.mu.Lock()
+		if size := cap(spare) + cap(b.bytes); len(b.bytes) == 0 && size > kept {
+			if room.TakeSpare(int64(size - kept)) {
+				kept = size
+			} else {
+				spare, b.bytes = nil, nil
+			}
+		}
+		for len(b.bytes) == 0 && !b.ended {
+			b.ready.Wait()
+		}
+		buf := b.bytes
+		if len(buf) == 0 {
+			b.mu.Unlock()
+			return
+		}
+		b.bytes, b.writing = spare[:0], len(buf)
+		all := len(buf)
+		b.mu.Unlock()
+		spare = buf
+		for len(buf) > 0 {
+			part := buf[:pace(min(len(buf), writePart), all, waiting)]
+			b.mu.Lock()
+			b.began = time.Now()
+			b.mu.Unlock()
+			if _, err := socket.Write(part); err != nil {
+				b.mu.Lock()
+				b.bytes, b.writing, b.ended = nil, 0, true
+				b.mu.Unlock()
+				return
+			}
+			buf = buf[len(part):]
+			all = b.written(len(buf))
+		}
+	}
+}
+
+// written notes that so many bytes of a write are left. It returns how many wait altogether.
+func (b *Box) written(left int) int {
+	b.mu.Lock()
+	if time.Since(b.began) > hopeless {
+		b.crept = time.Now()
+	}
+	b.writing, b.began = left, time.Time{}
+	waits := int64(len(b.bytes) + left)
+	b.slowed = b.slowed && waits > 0
+	if more := waits - b.counted; more < -countStep || waits == 0 && more < 0 {
+		b.counted = waits
+		b.unsent(more)
+	}
+	var roomy map[chan<- struct{}]struct{}
+	if waits <= littleUnsent {
+		b.drained.Broadcast()
+		roomy, b.roomy = b.roomy, nil
+	}
+	b.mu.Unlock()
+	wakeAll(roomy)
+	return int(waits)
+}
+
+// HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not, wake gets an item when that may
+// have changed, or when the connection ends.
+func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if waits := len(b.bytes) + b.writing; b.ended || waits == 0 || waits <= littleUnsent && !all {
+		return true
+	}
+	if b.roomy == nil {
+		b.roomy = make(map[chan<- struct{}]struct{})
+	}
+	b.roomy[wake] = struct{}{}
+	return false
+}
+
+// Stuck reports whether one write has taken longer than that.
+func (b *Box) Stuck(now time.Time, most time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.began.IsZero() && now.Sub(b.began) > most
+}
+
+// Crept returns when a write last ended that had to wait long. So the client was reading then.
+func (b *Box) Crept() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.crept
+}
+
+// Stop takes no more output. The writing goroutine sends what is there, and ends.
+func (b *Box) Stop() {
+	b.mu.Lock()
+	b.ended = true
+	roomy := b.roomy
+	b.roomy = nil
+	b.ready.Signal()
+	b.drained.Broadcast()
+	b.mu.Unlock()
+	wakeAll(roomy)
+}
+
+// finish tells the node that nothing waits any more.
+func (b *Box) finish() {
+	b.mu.Lock()
+	b.ended = true
+	counted := b.counted
+	b.counted = 0
+	b.mu.Unlock()
+	b.unsent(-counted)
+}
+
+func wakeAll(roomy map[chan<- struct{}]struct{}) {
+	for wake := range roomy {
+		select {
+		case wake <- struct{}{}:
+		default:
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package nats
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+)
+
+// About how many bytes the server keeps for what clients ask of it. Package quota decides whether there is room.
+const (
+	subscriptionBytes = 512
+	levelBytes        = 384 // of the router, for each token of a filter
+	followBytes       = 64  // for each partition whose new records a subscription gets
+	capturedBytes     = 768 // a target
+	publicationBytes  = 512
+	headerBytes       = 48
+	callBytes         = 4 << 10
+	jsonFactor        = 16 // bytes for each byte of JSON that is decoded
+	linkBytes         = 32 << 10
+	consumerBytes     = 16 << 10
+	readerBytes       = 256 << 10
+	recordBytes       = 128 // without its subject, headers and data
+	workBytes         = 256 // a request for records, or an ack
+	advisoryBytes     = 2 << 10
+)
+
+func (s *subscription) size() int64 {
+	return int64(subscriptionBytes + len(s.sid) + len(s.queue) + 2*len(s.filter) + levelBytes*(1+strings.Count(s.filter, ".")))
+}
+
+func (p *pull) size() int64 { return int64(workBytes + len(p.reply)) }
+
+func configSize(c *jsapi.ConsumerConfig) int64 {
+	b, _ := json.Marshal(c) // it was decoded from JSON
+	return int64(jsonFactor * len(b))
+}
+
+// takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
+// than the cluster stores. After a wait in vain it refuses at once, until there is room again. Only the reading goroutine calls it.
+func (c *conn) takeTransit(bytes int64) error {
+	err := c.transit.Take(bytes)
+	if err != nil && !c.crowded {
+		for end := time.Now().Add(leaderTime); err != nil && time.Now().Before(end) && c.server.ctx.Err() == nil; {
+			time.Sleep(time.Millisecond)
+			err = c.transit.Take(bytes)
+		}
+	}
+	c.crowded = err != nil
+	return err
+}
+
+// tell has the consumer's goroutine call f, which keeps so many bytes of this client. If there is no room for them, it waits until f has
+// run. It returns false if the consumer has ended.
+func (c *conn) tell(k *consumer, bytes int, f func()) bool {
+	size := int64(workBytes + bytes)
+	if c.transit.Take(size) != nil {
+		return k.inbox.Ask(f)
+	}
+	taken := k.inbox.Do(func() { f(); c.transit.Add(-size) })
+	if !taken {
+		c.transit.Add(-size)
+	}
+	return taken
+}
+
+// count brings the consumer's accounts up to date. It drops the records that it has read ahead if there is no room for them.
+func (k *consumer) count() {
+	size := k.baseBytes + k.ledger.Size() + k.progress.answerBytes + int64(advisoryBytes*len(k.advisories))
+	for _, p := range k.waiting {
+		size += p.size()
+	}
+	k.state.Set(size)
+
+	if len(k.ahead) == 0 || !k.transit.TakeSpare(readerBytes+k.aheadBytes-k.transit.Held()) {
+		k.ahead = nil
+		k.transit.Set(0)
+	}
+	if k.reader != nil {
+		k.reader.Leave() // an erasure waits for every reader of the file
+	}
+}

@@ -1,0 +1,85 @@
+package nats
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+)
+
+// metering is what a connection knows of its client's quotas. The node of the client charges them, except for the answers that come over a link.
+// The node that makes those charges them, so that its consumers deliver no faster than the client gets their records.
+type metering struct {
+	meter      *quota.Meter // nil before CONNECT, and for a link
+	paced      quota.Pacer
+	disconnect func() // ends the count of the connection; nil before CONNECT
+}
+
+// countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
+func (c *conn) countConnection() (err error) {
+	m := c.server.usage.Meter(c.identity.Name)
+	if c.disconnect, err = m.Open(auth.Connections); err != nil {
+		return protocol.Error("maximum connections exceeded: " + c.server.node.WireError(err).Message)
+	}
+	c.meter = m
+	c.paced.Meter.Store(m)
+	return nil
+}
+
+// charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
+func (c *conn) charge(f quota.Flow, o *protocol.Operation) (err error) {
+	m := c.meter
+	if err = m.Await(c.server.ctx, f, c.notSilent); err == nil && f == quota.Store {
+		err = m.MayStore()
+	}
+	if err == nil {
+		m.Charge(f, 1, len(o.Subject)+len(o.Head)+len(o.Data))
+	}
+	return err
+}
+
+// hasRoom reports whether a consumer may deliver to the client; see outbox.Box.HasRoom. The wait for an ack begins with the delivery, so records must not
+// wait here for a rate.
+func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c.paced.Full()) }
+
+// notSilent passes on what waits for other nodes, and keeps the node from taking its own pause for one of the client.
+func (c *conn) notSilent() {
+	c.flushLinks()
+	c.heard.Store(time.Now().UnixNano())
+}
+
+// reserveConsumer returns an error unless the client's quotas have room for a consumer; see engine.Caller.Reserve.
+func (c *conn) reserveConsumer(name string) (made func(), err error) {
+	ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
+	defer cancel()
+	if node, counts := c.acting().(interface {
+		Reserve(context.Context, auth.Limit, string) (func(), error)
+	}); counts {
+		return node.Reserve(ctx, auth.Consumers, name)
+	}
+	return func() {}, nil
+}
+
+// startCounted starts a new consumer. One that the cluster does not keep ends soon after its client, so it counts as a subscription.
+func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *uint64) (*consumer, error) {
+	if keep {
+		return s.start(known, nil, true, position)
+	}
+	uncount, err := q.server.usage.Meter(q.identity.Name).Open(auth.Subscriptions)
+	if err != nil {
+		return nil, err
+	}
+	k, err := s.start(known, nil, false, position)
+	if err != nil {
+		uncount()
+		return nil, err
+	}
+	q.server.done.Go(func() {
+		<-k.stopped
+		uncount()
+	})
+	return k, nil
+}

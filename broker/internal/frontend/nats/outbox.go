@@ -1,0 +1,31 @@
+package nats
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// pause is how long a sender waits after a buffer of messages, if it is far ahead of a subscriber. So subscribers get through a burst, but one
+// that stays slow is disconnected.
+const pause = 5 * time.Millisecond
+
+// say adds a line of the protocol.
+func (c *conn) say(line string) { c.out.Add(nil, func(b []byte) []byte { return append(b, line...) }) }
+
+// message adds a message for a subscription. It returns false if the connection has ended.
+func (c *conn) message(sid string, m *message) bool {
+	head := m.head
+	if !c.headers.Load() {
+		head = nil
+	}
+	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendMessage(b, sid, m.name(), m.reply, head, m.data) })
+}
+
+// write writes to the client until the connection ends.
+func (c *conn) write() {
+	defer outbox.Close(c.socket)
+	c.paced.Ctx = c.server.ctx
+	c.out.Write(c.socket, c.paced.Next, c.spare)
+}

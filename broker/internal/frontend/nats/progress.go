@@ -1,0 +1,147 @@
+package nats
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// ConsumerState is what the cluster remembers of a durable consumer.
+type ConsumerState struct {
+	ID   uint64   // another one after somebody has moved the consumer
+	From uint64   // it has finished with all records below this offset
+	Open []uint64 // offsets that it has not finished with, between From and To
+	To   uint64   // no later record was finished
+
+	Untold Loss // records that retention has deleted, and of which no client knows; without Count
+}
+
+// Loss is Count records in [Start, End) that retention has deleted before a consumer came to them.
+type Loss struct{ Start, End, Count uint64 }
+
+// LossLog is a Log that remembers what durable consumers have lost.
+type LossLog interface {
+	// Lose finishes all records below lost.End and counts the loss. It also notes that a client knows of the losses below told.
+	Lose(name string, id uint64, lost Loss, told uint64) error
+}
+
+// ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
+var ErrMoved = external.ErrMoved
+
+// keptIn returns the stored consumers of a stream.
+func (s *Server) keptIn(log Log) kept.Consumers {
+	cs := kept.Consumers{Log: log}
+	if keeping, ok := log.(interface{ Keeper() external.Keeper }); ok {
+		cs.Engine = keeping.Keeper()
+	}
+	cs.Stored = func(name string) (external.Stored, bool) {
+		c, ok := log.Consumer(name)
+		return external.Stored{ID: c.ID, From: c.From, To: c.To, Open: c.Open, Untold: consumers.Range{Start: c.Untold.Start, End: c.Untold.End}}, ok
+	}
+	if losses, ok := log.(LossLog); ok {
+		cs.Lose = func(name string, id uint64, p *external.Progress) error {
+			return losses.Lose(name, id, Loss(p.Lost), p.Told)
+		}
+	}
+	cs.Change = func(notes cluster.Notes) error {
+		ctx, cancel := s.bounded()
+		defer cancel()
+		_, err := s.node.UpdateStream(ctx, log.Stream().Name, cluster.StreamUpdate{Notes: notes})
+		return err
+	}
+	return cs
+}
+
+func (s *stream) kept() kept.Consumers { return s.server.keptIn(s.log) }
+
+// keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
+const keepInterval = 200 * time.Millisecond
+
+// progress is the state of storing a consumer's ledger.
+type progress struct {
+	due         time.Time // zero: nothing waits, or a store is under way
+	failed      bool      // the last store has
+	answers     []func()  // to be called after the next store
+	answerBytes int64
+	storing     chan func() // gives the end of the store that is under way; nil: there is none
+}
+
+// whenKept calls f when everything that was done before is stored. If nothing has changed, a majority still confirms
+// that this node leads. f keeps so many bytes. It returns false if there is no room for them.
+func (k *consumer) whenKept(bytes int64, f func()) bool {
+	p := &k.progress
+	if !k.ledger.Saves() {
+		f()
+	} else if len(p.answers) > 0 && k.state.Take(bytes) != nil {
+		return false
+	} else {
+		p.answers, p.answerBytes = append(p.answers, f), p.answerBytes+bytes
+	}
+	return true
+}
+
+// flush begins to store what was done, if it is time.
+func (k *consumer) flush(now time.Time) {
+	p := &k.progress
+	if len(p.storing) > 0 {
+		k.awaitStore()
+	}
+	some, urgent := k.ledger.Unsaved(k.stream.config().Retention != "limits")
+	switch urgent = urgent || len(p.answers) > 0; {
+	case p.storing != nil || !some && !urgent:
+	case urgent && !p.failed || !p.due.IsZero() && !p.due.After(now):
+		k.store()
+	case p.due.IsZero():
+		p.due = now.Add(keepInterval)
+	}
+}
+
+// store begins to store what was done.
+func (k *consumer) store() {
+	u, id, answers, end := k.ledger.Take(), k.id.Load(), k.progress.answers, make(chan func(), 1)
+	k.progress = progress{storing: end}
+	k.stream.server.done.Go(func() {
+		cs := k.stream.kept()
+		err := k.stream.held.Acknowledged(cs.Name(k.name), u.Acked, func() error { return cs.Store(k.name, id, u) })
+		if err == nil {
+			for _, f := range answers {
+				f()
+			}
+		}
+		end <- func() { k.stored(u, err) }
+		k.wake()
+	})
+}
+
+func (k *consumer) stored(u *ledger.Update, err error) {
+	if errors.Is(err, ErrMoved) { // the next request finds it at its new place
+		k.over = true
+	} else if k.progress.failed = err != nil; err != nil {
+		k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
+		k.ledger.Return(u)
+	}
+}
+
+func (k *consumer) awaitStore() {
+	if end := k.progress.storing; end != nil {
+		k.progress.storing = nil
+		(<-end)()
+	}
+}
+
+// storeNow stores what was done, and waits for that. It returns false if that has failed.
+func (k *consumer) storeNow() bool {
+	k.awaitStore()
+	if some, _ := k.ledger.Unsaved(false); (some || len(k.progress.answers) > 0) && k.stream.log.Leads() {
+		k.store()
+		k.awaitStore()
+	}
+	return !k.progress.failed
+}

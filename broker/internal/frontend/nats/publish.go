@@ -1,0 +1,380 @@
+package nats
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// publishing is what a connection has for its messages to streams.
+type publishing struct {
+	naming    sync.Mutex     // guards publishes and release
+	publishes *client.Client // nil: nobody has needed it
+	release   func()         // releases publishes
+	batches   batches.Collector
+}
+
+// DuplicateWindow returns for how long the id of a message from a NATS client counts in a stream.
+func DuplicateWindow(st *cluster.Stream) time.Duration { return jsapi.ConfigOf(st).Duplicates }
+
+// capturing remembers which streams store the subjects to which a client publishes.
+type capturing struct {
+	catalog *cluster.State
+	known   map[string]*target // nil: no stream stores the subject
+	bytes   int64              // of known
+	linked  map[uint64]bool    // by id: streams whose messages go over a link, as one of them had to
+}
+
+// target is a stream to which a client publishes.
+type target struct {
+	stream *cluster.Stream
+	config *jsapi.StreamConfig
+	refuse error  // why nobody can publish to it from here; nil: it is served
+	ack    []byte // the beginning of each answer
+}
+
+// passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject is for them, and not for the stream.
+func (t *target) passesFirst(o *protocol.Operation) bool { return t.config.NoAck && len(o.Reply) > 0 }
+
+// mostCaptured is how many subjects a connection remembers.
+const mostCaptured = 1024
+
+// target returns the stream that stores a subject, or nil.
+func (c *conn) target(subject []byte) *target {
+	if !protocol.Stored(subject) {
+		return nil
+	}
+	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
+		c.capturing.catalog = now
+		c.forgetTargets()
+	}
+	t, known := c.capturing.known[string(subject)]
+	if known {
+		return t
+	}
+	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
+		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
+	} else {
+		c.noteSubject(roster.Publish, string(subject))
+	}
+	size := int64(capturedBytes + len(subject))
+	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject
+		c.forgetTargets()
+		c.spare.Add(size)
+	}
+	c.capturing.bytes += size
+	c.capturing.known[string(subject)] = t
+	return t
+}
+
+func (c *conn) forgetTargets() {
+	c.spare.Add(-c.capturing.bytes)
+	c.capturing.known, c.capturing.bytes = make(map[string]*target), 0
+}
+
+// publication is a message on its way to a stream.
+type publication struct {
+	client.Message
+	conn      *conn
+	target    *target
+	reply     string
+	head      []byte // as the client has sent it
+	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
+	publisher *client.Client
+	stream    *stream        // nil: the node does not look at the stream for this message
+	batch     *batches.Batch // the message commits it, and stands for all its messages; nil: it is alone
+	admitted  []func()       // end the count of each message in the room of the stream
+	size      int64          // with so many bytes it counts in conn.transit
+	repeated  bool           // the native client has once taken it for one of a deleted stream
+	kept      bool           // Message has bytes of its own
+}
+
+// store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
+func (c *conn) store(t *target, o *protocol.Operation) {
+	if c.unheard { // the client gets its own message, and the leader may be another node
+		c.settle()
+	}
+	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
+		conn: c, target: t, reply: string(o.Reply), head: o.Head}
+	e, err := p.read(o)
+	err = cmp.Or(err, c.charge(quota.Store, o))
+	if t.passesFirst(o) {
+		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: importnames.PassedHeader})
+	}
+	if err == nil && c.server.cutOff.Load() {
+		if _, here := c.server.node.Leader(t.stream.ID); !here {
+			err = jsapi.ErrCutOff
+		}
+	}
+	var older error // a node does not know windows. As a leader, it has short ones only for its own clients
+	if p.ID != "" && t.config.Duplicates != jsapi.LongestWindow {
+		if older = c.capturing.catalog.AllRead(cluster.FormatIDWindow); t.config.Duplicates > jsapi.LongestWindow {
+			err = cmp.Or(err, older)
+		}
+	}
+	batched := batches.Has(p.Headers)
+	if batched && !t.config.AllowAtomic {
+		batched, err = false, jsapi.Refuse(400, 10174, "atomic publish is disabled")
+	}
+	if p.passed = p.passed || batched; err != nil && !batched {
+		p.refuse(err)
+		return
+	}
+	looks := e.LooksBack() || t.config.RefusesNew() || batched || older != nil
+	if looks || c.capturing.linked[t.stream.ID] {
+		switch passed, err := c.storeElsewhere(t, o); {
+		case passed:
+			return
+		case err != nil:
+			p.refuse(err)
+			return
+		}
+	}
+	if !batched { // the native client has a copy of the message
+		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
+		err = c.takeTransit(p.size)
+	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, e, err, time.Now()); p.batch != nil {
+		p.size, p.ID = p.batch.Held, ""
+	} else if err == nil { // more messages are to come
+		c.send(p.reply, nil, nil)
+		return
+	}
+	if err != nil {
+		p.refuse(err)
+		return
+	}
+	p.publish(e, looks)
+}
+
+// publish gives the message or its batch to the native client, if the stream takes it. looks says that this node leads the stream.
+func (p *publication) publish(e jsapi.Expectations, looks bool) {
+	c, t := p.conn, p.target
+	messages, expected := []client.Message{p.Message}, []jsapi.Expectations{e}
+	if p.batch != nil {
+		messages, expected = p.batch.Messages, p.batch.Expected
+	}
+	var err error
+	if p.publisher, err = c.publisher(); err == nil && looks {
+		p.stream, err = c.server.openStream(t.stream)
+	}
+	for i := 0; err == nil && t.config.RefusesNew() && i < len(messages); i++ {
+		var release func()
+		if release, err = p.stream.admit(&messages[i]); err == nil {
+			p.admitted = append(p.admitted, release)
+		}
+	}
+	byKey := p.batch == nil && t.stream.KeepLatest > 0 && e.SubjectLast != nil && e.Subject == p.Subject && e.Last == nil && e.LastID == nil
+	checked := !byKey && slices.ContainsFunc(expected, jsapi.Expectations.LooksBack)
+	if checked {
+		c.awaitStored(checkTime)
+	}
+	c.waiting.Add(1)
+	switch {
+	case err != nil:
+		p.answer(client.Ack{}, err)
+	case byKey:
+		p.publishIfNewest(p.stream, *e.SubjectLast)
+	case checked:
+		p.publishChecked(p.stream, expected)
+	case len(expected) > 0 && expected[0].Last != nil:
+		p.publishIf(client.AtOffset(*expected[0].Last), p.answer)
+	default:
+		p.publishIf(client.Condition{}, p.answer)
+	}
+}
+
+// storeElsewhere does what elsewhere does, for a message. Later messages to the stream take the same way, so that they stay in order.
+func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, err error) {
+	if _, here := c.server.node.Leader(t.stream.ID); !here {
+		c.awaitStored(leaderTime)
+	}
+	if passed, err = c.elsewhere(t.stream.Name, o); passed {
+		if c.capturing.linked == nil {
+			c.capturing.linked = make(map[uint64]bool)
+		}
+		c.capturing.linked[t.stream.ID] = true
+	}
+	return passed, err
+}
+
+// awaitStored waits until the client's messages to streams are answered, but not longer than most. Only the reading goroutine calls it.
+func (c *conn) awaitStored(most time.Duration) {
+	if c.waiting.Load() == 0 {
+		return
+	}
+	for late := time.After(most); c.waiting.Load() > 0; {
+		select {
+		case <-c.stored:
+		case <-c.server.alive.Done():
+			return
+		case <-late:
+			return
+		}
+	}
+}
+
+// read checks the message, and reads the headers that ask for something.
+func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err error) {
+	t := p.target
+	if t.refuse != nil {
+		return e, t.refuse
+	}
+	if e, err = t.config.ReadMessage(o, &p.Message, p.mayRollUp); err == nil && e.Subject != p.Subject { // a refusal tells of that subject
+		err = p.conn.may(auth.Read, "", jsapi.Narrowed(t.stream, e.Subject)...)
+	}
+	return e, err
+}
+
+// mayRollUp returns an error if the message may not replace older ones.
+func (p *publication) mayRollUp(which string) error {
+	switch t := p.target; {
+	case !t.config.AllowRollup || t.config.DenyPurge:
+		return jsapi.Refuse(500, 10111, "rollup not permitted")
+	case which == "all":
+		return p.conn.may(auth.EraseRecords, t.stream.Name, t.stream.AllSubjects()...)
+	case which != "sub":
+		return jsapi.Refuse(500, 10111, "rollup value invalid: %q", which)
+	}
+	return nil
+}
+
+// keep copies the bytes of the message, so that it can be published again after store has returned.
+func (p *publication) keep() {
+	if p.kept {
+		return
+	}
+	p.kept, p.Value, p.head = true, bytes.Clone(p.Value), bytes.Clone(p.head)
+	for i := range p.Headers {
+		p.Headers[i].Value = bytes.Clone(p.Headers[i].Value)
+	}
+}
+
+// publishIf publishes the message and calls done once. The zero condition always holds.
+func (p *publication) publishIf(condition client.Condition, done func(client.Ack, error)) {
+	answered := done
+	if p.ID != "" && p.conn.server.router.listens(&message{subject: []byte(p.Subject)}) { // they get a duplicate too
+		p.keep()
+	}
+	if p.batch != nil || condition != (client.Condition{}) {
+		p.keep()
+		answered = func(ack client.Ack, err error) {
+			if !errors.Is(err, client.ErrUnknownStream) || p.repeated || !p.streamLives() {
+				done(ack, err)
+				return
+			}
+			p.repeated = true // the native client knew the predecessor of the stream
+			p.publishIf(condition, done)
+		}
+	}
+	var err error
+	switch ctx := p.conn.server.ctx; {
+	case p.batch != nil:
+		err = p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
+	case condition == (client.Condition{}):
+		err = p.publisher.PublishAsync(ctx, p.Message, answered)
+	default:
+		err = p.publisher.PublishIf(ctx, p.Message, condition, answered)
+	}
+	if err != nil {
+		done(client.Ack{}, err)
+	}
+}
+
+// streamLives reports whether the stream for which the message was meant still has its name.
+func (p *publication) streamLives() bool {
+	st := p.conn.server.node.Catalog().Stream(p.target.stream.Name)
+	return st != nil && st.ID == p.target.stream.ID
+}
+
+// answer tells the client what has become of the message.
+func (p *publication) answer(ack client.Ack, err error) {
+	p.conn.transit.Add(-p.size)
+	for _, release := range p.admitted {
+		release()
+	}
+	if p.batch != nil {
+		ack, err = p.batch.Outcome(ack, err)
+	}
+	if has, failed := jsapi.FailedCondition(err); failed {
+		err = jsapi.WrongLast(has)
+	}
+	if ack.Duplicate && p.kept {
+		p.pass()
+	}
+	switch {
+	case err != nil:
+		p.refuse(err)
+	case p.reply != "":
+		b := append(make([]byte, 0, len(p.target.ack)+40), p.target.ack...)
+		b = strconv.AppendUint(b, sequence(ack.Offset), 10)
+		if ack.Duplicate {
+			b = append(b, `,"duplicate":true`...)
+		} else if p.batch != nil {
+			b = p.batch.AppendAck(b)
+		}
+		p.conn.send(p.reply, nil, append(b, '}'))
+	}
+	if p.conn.waiting.Add(-1) == 0 {
+		signal(p.conn.stored)
+	}
+}
+
+// pass gives plain subscribers a message that the stream does not store. Its bytes must still be valid.
+func (p *publication) pass() {
+	if !p.passed {
+		p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value})
+	}
+}
+
+// refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with NATS, unless NATS would have
+// stored the message.
+func (p *publication) refuse(err error) {
+	e := p.conn.server.apiErrorOf(err, 10077)
+	if p.conn.leftWith(e) {
+		return
+	}
+	_, usual := errors.AsType[*jsapi.Error](err)
+	if usual { // it comes while store runs, or after keep
+		p.pass()
+	}
+	if p.reply == "" {
+		if !usual || err == p.target.refuse {
+			p.conn.violates("Publish", p.Subject, e)
+		}
+		return
+	}
+	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.stream.Name, e))
+}
+
+// publisher returns the native client that publishes for this connection.
+func (c *conn) publisher() (*client.Client, error) {
+	c.naming.Lock()
+	defer c.naming.Unlock()
+	if c.publishes == nil {
+		ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
+		defer cancel()
+		p, release, err := c.server.publishers.Acquire(ctx, c.identity)
+		if err != nil {
+			return nil, err
+		}
+		c.publishes, c.release = p, release
+	}
+	return c.publishes, nil
+}

@@ -1,0 +1,193 @@
+package nats
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// pull is a client that waits for records of a consumer.
+type pull struct {
+	conn      *conn
+	reply     []byte
+	only      *conn // see audience
+	left      int   // records that may still be sent
+	bytes     int   // bytes that may still be sent; 0: no limit
+	got       int
+	noWait    bool      // ends when there are no more records
+	expires   time.Time // zero: never
+	heartbeat time.Duration
+	beat      time.Time // when it gets the next heartbeat
+}
+
+// next serves a request for records. They come as messages of their own, and a status ends them.
+func (q *call) next() (any, error) {
+	q.pull(q.args[0], q.args[1], q.body, q.reply)
+	return nil, nil
+}
+
+// askAgain ends a request for records of a stream without a leader. Clients repeat the request at once, so the answer waits for a second.
+func (q *call) askAgain() {
+	select {
+	case <-time.After(time.Second):
+	case <-q.server.ctx.Done():
+	}
+	q.send(q.reply, protocol.Status(leaderChanged), nil)
+}
+
+func (c *conn) pull(stream, name string, body []byte, reply string) {
+	r, err := jsapi.ParsePull(body)
+	if err != nil {
+		c.send(reply, protocol.Status("400 Bad Request - "+err.Error()), nil)
+		return
+	}
+	k, err := c.server.consumer(stream, name)
+	if err == nil {
+		if err = c.mayConsume(k); err != nil {
+			c.violates("Publish", nextPrefix+stream+"."+name, err)
+		}
+	}
+	if err != nil { // as if nobody listened
+		c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
+		return
+	}
+	p := &pull{conn: c, reply: []byte(reply), only: c.audience([]byte(reply)), left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait}
+	now := time.Now()
+	if r.Expires > 0 {
+		p.expires = now.Add(r.Expires)
+	}
+	if r.Heartbeat > 0 {
+		p.heartbeat = max(r.Heartbeat, time.Millisecond)
+		p.beat = now.Add(p.heartbeat)
+	}
+	if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
+		k.release(p)
+	}
+}
+
+// wait takes a client that waits for records.
+func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
+	k.used = time.Now()
+	switch refusal := k.config.Refuses(r); {
+	case refusal != "":
+		p.end(refusal)
+	case len(k.waiting) >= k.config.MaxWaiting && !k.forget():
+		p.end("409 Exceeded MaxWaiting")
+	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
+		p.end("409 Exceeded MaxWaiting: the node has no memory for more requests")
+	default:
+		k.waiting = append(k.waiting, p)
+	}
+}
+
+// forget drops the clients that do not listen any more. It returns false if all do.
+func (k *consumer) forget() bool {
+	had := len(k.waiting)
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return !k.stream.server.router.listens(&message{subject: p.reply, only: p.only}) })
+	return len(k.waiting) < had
+}
+
+// end tells the client that it gets no more records, and why.
+func (p *pull) end(why string, lines ...string) { p.tell(protocol.Status(why, lines...)) }
+
+// tell sends a status. It returns false if nobody listens.
+func (p *pull) tell(head []byte) bool {
+	return p.conn.server.router.deliver(&message{subject: p.reply, only: p.only, head: head})
+}
+
+// endUnfinished does the same, and tells how much the client has not got.
+func (p *pull) endUnfinished(why string) {
+	p.end(why, "Nats-Pending-Messages: "+strconv.Itoa(p.left), "Nats-Pending-Bytes: "+strconv.Itoa(p.bytes))
+}
+
+// pullAll delivers records to the clients that wait for some. They take turns.
+func (k *consumer) pullAll(now time.Time) {
+	drained := false // the consumer has no more records at present
+	for busy := 0; busy < len(k.waiting); {
+		p := k.waiting[0]
+		if !p.expires.IsZero() && !p.expires.After(now) {
+			k.waiting = k.waiting[1:]
+			p.endUnfinished("408 Request Timeout")
+			continue
+		}
+		if !p.conn.hasRoom(k.inbox.Wake) {
+			k.waiting = append(k.waiting[1:], p)
+			busy++
+			continue
+		}
+		r, m := k.next(now)
+		if drained = r == nil; drained {
+			break
+		}
+		m.subject, m.only = p.reply, p.only
+		size := m.size()
+		if p.bytes > 0 && size > p.bytes {
+			k.giveBack(r)
+			k.waiting = k.waiting[1:]
+			p.endUnfinished("409 Message Size Exceeds MaxBytes")
+			continue
+		}
+		if !k.deliver(&m, r, now) {
+			k.waiting = k.waiting[1:]
+			continue
+		}
+		busy = 0
+		p.left--
+		p.got++
+		if p.bytes > 0 {
+			if p.bytes -= size; p.bytes <= 0 {
+				p.left = 0
+			}
+		}
+		if k.waiting = k.waiting[1:]; p.left > 0 {
+			if p.heartbeat > 0 {
+				p.beat = now.Add(p.heartbeat)
+			}
+			k.waiting = append(k.waiting, p)
+		} else if p.bytes > 0 {
+			p.endUnfinished("409 Batch Completed")
+		}
+	}
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.idle(p, now, drained) })
+}
+
+// idle looks after a client for which there is no record now. It returns true if the client does not wait any longer.
+func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
+	switch {
+	case !p.expires.IsZero() && !p.expires.After(now):
+		p.endUnfinished("408 Request Timeout")
+		return true
+	case p.noWait && drained && (p.expires.IsZero() || p.got > 0):
+		p.end("404 No Messages")
+		return true
+	case p.heartbeat > 0 && !p.beat.After(now):
+		p.beat = now.Add(p.heartbeat)
+		return !p.tell(k.heartbeat())
+	}
+	return false
+}
+
+// heartbeat is what clients get if there are no records for some time.
+func (k *consumer) heartbeat(lines ...string) []byte {
+	last := k.ledger.Delivered
+	return protocol.Status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", last.Consumer), fmt.Sprintf("Nats-Last-Stream: %d", last.Stream)}, lines...)...)
+}
+
+// deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
+func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
+	if !k.stream.server.router.deliver(m) {
+		k.giveBack(r)
+		return false
+	}
+	k.ledger.Hand(r.offset, now) // if the message is lost on its way, it comes again
+	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)
+	k.used = now
+	return true
+}
+
+// size is what a message counts against max_bytes. Clients count the same, and ask for more when they have got it all.
+func (m *message) size() int { return len(m.shown) + len(m.reply) + len(m.head) + len(m.data) }

@@ -1,0 +1,143 @@
+package nats
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// push is the state of a consumer that sends its records to a subject without being asked.
+type push struct {
+	to       *conn     // got the last record
+	beat     time.Time // when the next heartbeat is due, or the next look at the rights
+	unread   int       // bytes since the client last said that it had read all
+	asked    string    // the reply subject of a flow control request without an answer; empty: there is none
+	askedFor int       // unread when it was sent
+	early    bool      // its maker has no answer yet, and may want to prepare its subscription first
+	rights   Rights    // of the client that made the consumer; nil: it needs none
+	halted   string    // why they do not suffice; empty: they do
+}
+
+// flowWindow is how many bytes a client with flow control gets before it has to say that it has read some.
+const flowWindow = 2 << 20
+
+// flowPrefix begins the subjects on which clients say that they have read everything so far.
+const flowPrefix = "$JS.FC."
+
+// listens reports whether a client is there for the records of a push consumer. Many clients make the consumer first, and subscribe then.
+func (k *consumer) listens() bool {
+	return k.stream.server.router.listens(k.pushed(nil))
+}
+
+// pushed returns a message with a status for the clients of a push consumer.
+func (k *consumer) pushed(head []byte) *message {
+	return &message{subject: []byte(k.config.DeliverTo), group: k.config.DeliverGroup, head: head}
+}
+
+// lastingRights returns the rights of the maker of a push consumer.
+func (s *Server) lastingRights(maker *auth.Identity) Rights {
+	if maker == nil {
+		return nil
+	}
+	if node, ok := s.node.(interface{ LastingRights(auth.Identity) Rights }); ok {
+		return node.LastingRights(*maker)
+	}
+	return s.node.Rights(*maker)
+}
+
+// halts reports whether the maker of the consumer lacks a right.
+func (k *consumer) halts() bool {
+	was := k.push.halted
+	if k.push.halted = ""; k.push.rights != nil {
+		if err := consumerauth.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
+			if k.push.halted = err.Error(); was == "" {
+				k.log.Warn("a push consumer delivers nothing, because the client that made it has lost a right", zap.Error(err))
+			}
+		}
+	}
+	return k.push.halted != ""
+}
+
+// pushAll sends what there is. A consumer that halts sends no heartbeats either, so its clients notice.
+func (k *consumer) pushAll(now time.Time) {
+	if k.push.early || k.halts() {
+		k.push.beat = now.Add(time.Second)
+		return
+	}
+	for k.listens() {
+		if k.push.to != nil && !k.push.to.hasRoom(k.inbox.Wake) || k.config.FlowControl && k.push.unread > flowWindow {
+			break
+		}
+		r, m := k.next(now)
+		if r == nil {
+			break
+		}
+		m.subject, m.group = []byte(k.config.DeliverTo), k.config.DeliverGroup
+		if !k.deliver(&m, r, now) {
+			break
+		}
+		k.push.to, k.push.beat = m.taker, time.Time{}
+		if k.push.unread += m.size(); k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
+			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.log.Stream().Name, k.name, rand.Uint32())
+			k.push.askedFor = k.push.unread
+			ask := k.pushed(protocol.Status("100 FlowControl Request"))
+			ask.reply = []byte(k.push.asked)
+			k.stream.server.router.deliver(ask)
+		}
+	}
+	if k.config.Heartbeat == 0 {
+		k.push.beat = time.Time{}
+		return
+	}
+	if !k.push.beat.IsZero() && !k.push.beat.After(now) {
+		var stalled []string
+		if k.push.asked != "" {
+			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.asked)
+		}
+		k.stream.server.router.deliver(k.pushed(k.heartbeat(stalled...)))
+		k.push.beat = time.Time{}
+	}
+	if k.push.beat.IsZero() {
+		k.push.beat = now.Add(k.config.Heartbeat)
+	}
+}
+
+// flow serves the answer to a flow control request.
+func (c *conn) flow(o *protocol.Operation) error {
+	subject := string(o.Subject)
+	f := strings.Split(subject[len(flowPrefix):], ".")
+	if len(f) != 3 {
+		return jsapi.ErrNoConsumer
+	}
+	k, err := c.server.consumer(f[0], f[1])
+	if err != nil {
+		return err
+	}
+	c.tell(k, len(subject), func() {
+		if k.push.asked == subject { // only a subscriber knows its last token
+			k.push.unread -= k.push.askedFor
+			k.push.asked, k.push.askedFor = "", 0
+		}
+	})
+	return nil
+}
+
+// subscribed wakes the push consumers that send to a subject that the filter matches.
+func (s *Server) subscribed(sub *subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for k := range s.pushing {
+		if wire.Match(sub.filter, k.shown.Load().Config.DeliverTo) {
+			k.wake()
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package nats
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+var errReply = errors.New("a reply subject cannot ask anything of JetStream")
+
+// mayNameReply returns an error if subscribers may not get a message of this client with this reply subject. A service answers with its own
+// rights. So the subject is that of an inbox, or one to which the client may publish itself.
+func (c *conn) mayNameReply(reply []byte) error {
+	switch {
+	case protocol.ForJetStream(reply):
+		return errReply
+	case c.open || len(reply) == 0, protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.node.Catalog().StreamOf(string(reply)) == nil):
+		return nil
+	}
+	return c.may(auth.Publish, "", string(reply))
+}
+
+// mayConsume returns an error if the client may not take the records of a consumer, or change it.
+func (c *conn) mayConsume(k *consumer) error {
+	if c.open {
+		return nil
+	}
+	return consumerauth.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
+}
+
+// shutsOut ends a request for records if its client may not use the consumer with its new settings. It reports whether it did.
+func (k *consumer) shutsOut(p *pull) bool {
+	denied := p.conn.mayConsume(k) != nil
+	if denied {
+		p.end("409 Consumer has new settings, and the client lacks a right to them")
+	}
+	return denied
+}
+
+// mayLookAt returns an error if the client may not see the settings and the progress of a consumer, or acknowledge its records.
+// The subscribers of a push consumer need no right to publish its deliver subject, with which they could make up records for each other.
+func (c *conn) mayLookAt(k *consumer) error {
+	if c.open {
+		return nil
+	}
+	return consumerauth.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
+}
+
+// revoked reports whether the client's token or certificate is revoked. Such a client gets no message while it waits
+// for recheck to end its connection. The clients of another node are checked there.
+func (s *subscription) revoked() bool {
+	c := s.conn
+	if c.open || c.inside || c.route != nil {
+		return false
+	}
+	if now := c.server.node.Catalog().CurrentAccess(); s.validBy.Load() != now {
+		if _, err := c.server.node.Valid(&c.identity); err != nil {
+			return true
+		}
+		s.validBy.Store(now)
+	}
+	return false
+}
+
+// mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
+// to JetStream or an ack tells of the records of its stream. In a short inbox, only the answers to the client itself need no right.
+func (s *subscription) mayGet(m *message) bool {
+	c, subjects := s.conn, []string(nil)
+	switch {
+	case c.open && s.rights == nil:
+		return true
+	case m.shown != nil:
+		subjects = []string{string(m.shown)}
+	case protocol.ForJetStream(m.subject):
+		if st := c.server.node.Catalog().Stream(streamOf(m.subject)); st != nil {
+			subjects = st.AllSubjects()
+		}
+	}
+	if m.only == nil && protocol.ShortInbox(s.filter) {
+		subjects = append(slices.Clip(subjects), s.filter)
+	}
+	if subjects == nil {
+		return true
+	}
+	if s.rights == nil {
+		return c.may(auth.Read, "", subjects...) == nil
+	}
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	return s.rights(auth.Read, "", subjects...) == nil
+}
+
+// withheld tells the subscriber, once, that it does not get a record. The text does not quote the filter, as some clients would end the
+// subscription.
+func (s *subscription) withheld() {
+	switch {
+	case s.told.Swap(true):
+	case s.conn.route != nil:
+		s.conn.frame(&protocol.Operation{Verb: protocol.VerbPub, SID: []byte(s.sid)})
+	default:
+		s.conn.say(protocol.Violation("Subscription", "a consumer has records for "+s.filter+" that this client may not read"))
+	}
+}

@@ -1,0 +1,111 @@
+package nats
+
+import (
+	"net"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
+// checks their rights, and counts their messages.
+type route struct {
+	ended chan struct{} // closed when the route has ended
+	full  bool          // the log says that subscriptions are left out; only the reading goroutine uses it
+
+	peer discovery.Peer
+
+	pinging sync.Mutex      // guards pongs; taken before conn.out
+	pongs   []chan struct{} // one for each ping without an answer, oldest first
+}
+
+const (
+	// routeUnsent is how many bytes may wait for another node, even if clients may have less. Beyond the limit the route ends, and begins anew.
+	routeUnsent = 16 << 20
+	// routeSilence is how long another node may be silent. It sends a ping each second.
+	routeSilence = 10 * time.Second
+)
+
+func newRoute(s *Server, socket net.Conn, node uint64) *conn {
+	c := newConn(s, socket, auth.Identity{})
+	c.route, c.open = &route{ended: make(chan struct{})}, true
+	c.state = s.memory.State.OpenForPeer()
+	c.log = s.log.With(zap.Uint64("node", node))
+	c.connected.Store(true)
+	return c
+}
+
+// routed serves a frame from the other node.
+func (c *conn) routed(o *protocol.Operation) {
+	switch o.Verb {
+	case protocol.VerbSub:
+		c.subscribe(o)
+	case protocol.VerbUnsub:
+		c.unsub(string(o.SID), 0)
+	case protocol.VerbPing:
+		c.route.peer.Heard(o)
+		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
+	case protocol.VerbPong:
+		c.route.pong()
+	case protocol.VerbPub, protocol.VerbPassed:
+		if len(o.SID) > 0 {
+			c.server.mesh.withheld(o.SID)
+			return
+		}
+		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true}
+		if len(o.Shown) > 0 {
+			m.shown = o.Shown
+		}
+		if !c.server.router.deliver(&m) && m.group != "" && o.Verb == protocol.VerbPub { // the last member here has just left, and another node may have one
+			m.routed, m.passed = false, true
+			c.server.router.deliver(&m)
+		}
+		c.ahead = c.ahead || m.ahead
+	}
+}
+
+// forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
+func (c *conn) forward(m *message, queue string) bool {
+	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
+	if m.passed {
+		o.Verb = protocol.VerbPassed
+	}
+	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
+}
+
+func (c *conn) frame(o *protocol.Operation) {
+	c.out.Add(nil, func(b []byte) []byte { return protocol.AppendFrame(b, o) })
+}
+
+// ping returns a channel that is closed when the other node has served all frames so far.
+func (c *conn) ping() <-chan struct{} {
+	pong := make(chan struct{})
+	c.route.pinging.Lock()
+	defer c.route.pinging.Unlock()
+	c.route.pongs = append(c.route.pongs, pong)
+	c.frame(c.server.self.Ping())
+	return pong
+}
+
+func (r *route) pong() {
+	r.pinging.Lock()
+	defer r.pinging.Unlock()
+	if len(r.pongs) > 0 {
+		close(r.pongs[0])
+		r.pongs = r.pongs[1:]
+	}
+}
+
+// lookAtRoute ends the route if the other node does not do its part. It is called each second.
+func (c *conn) lookAtRoute(now time.Time) {
+	if now.Sub(time.Unix(0, c.heard.Load())) > routeSilence || c.out.Stuck(now, routeSilence) {
+		c.drop(ClosedIdle, "the other node does not answer")
+		return
+	}
+	c.ping()
+}

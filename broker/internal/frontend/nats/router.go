@@ -1,0 +1,40 @@
+package nats
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/filters"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+)
+
+// router knows the subscriptions of this node's clients, and those that other nodes have announced.
+type router struct {
+	tree filters.Tree[*subscription]
+}
+
+// subscription is one SUB of a client.
+type subscription struct {
+	uncount func() // takes it off the client's quotas
+	conn    *conn
+	sid     string
+	filter  string
+	queue   string // name of its group; empty: none
+	max     atomic.Int64
+	got     atomic.Int64            // messages that were delivered
+	begins  atomic.Pointer[[]begin] // for records of streams; replaced as a whole
+	noted   atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
+	rights  Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	told    atomic.Bool             // see withheld
+
+	validBy atomic.Value // the *cluster.Access by which the client's identity was last valid
+}
+
+// find appends the subscriptions that want a message to found.
+func (r *router) find(m *message, found []*subscription) []*subscription {
+	if !protocol.Literal(m.subject) {
+		return found
+	}
+	found = r.tree.Match(m.subject, found)
+	return slices.DeleteFunc(found, func(s *subscription) bool { return !s.wants(m) })
+}

@@ -1,0 +1,328 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/publishers"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// Server serves the clients of one node.
+type Server struct {
+	node   Node
+	log    *zap.Logger
+	name   string // of the node
+	ctx    context.Context
+	cancel context.CancelFunc
+	ids    atomic.Uint64
+	cutOff atomic.Bool // see SetCutOff
+	router router
+	roster *roster.Roster
+	usage  *quota.Book
+	done   sync.WaitGroup
+
+	memory    *memory.Memory
+	consumers *memory.Account // one for all, so that together they leave room for other clients
+
+	self  discovery.Self
+	quiet context.Context // ends after ctx, when the consumers have told their clients
+	hush  context.CancelFunc
+	alive context.Context // ends with Disconnect
+	die   context.CancelFunc
+
+	mesh       mesh
+	tails      tails
+	tended     tended
+	publishers publishers.Pool
+
+	mu      sync.Mutex // guards the fields below
+	conns   map[*conn]struct{}
+	streams map[uint64]*stream // by id
+	pushing map[*consumer]struct{}
+	ended   bool
+}
+
+// New returns a server. name is what clients show as the name of the server.
+func New(node Node, name string, log *zap.Logger) *Server {
+	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
+		pushing: make(map[*consumer]struct{})}
+	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
+	s.memory, s.roster, s.usage = memory.Of(node), roster.Of(node), quota.Of(node)
+	s.consumers = s.memory.State.Open()
+	s.alive, s.die = context.WithCancel(context.Background())
+	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive
+	s.mesh.init(s)
+	s.self = discovery.Of(node)
+	s.quiet, s.hush = context.WithCancel(context.Background())
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.done.Go(s.watch)
+	s.done.Go(s.tend)
+	return s
+}
+
+// Secured is a connection after its TLS handshake, with the identity that the client's certificate gives.
+type Secured func() (net.Conn, auth.Identity, error)
+
+// Serve serves a client until its connection ends, and closes the connection. secure makes the TLS handshake, which comes after the first line of
+// the server; it is nil in a node without TLS.
+func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
+	c := newConn(s, socket, id)
+	c.news.side = s.self.SideOf(socket)
+	c.news.told = s.addresses(false)[c.news.side]
+	info := c.info(secure != nil, c.news.told, false)
+	if secure != nil {
+		if _, err := io.WriteString(socket, info); err != nil {
+			_ = socket.Close()
+			return
+		}
+		var err error
+		if c.socket, c.identity, err = secure(); err != nil {
+			_ = socket.Close()
+			return
+		}
+	}
+	c.rights = s.node.Rights(c.identity)
+	c.open = c.rights == nil
+	if secure == nil {
+		c.out.Begin([]byte(info), 0)
+	}
+	s.run(c)
+}
+
+// ServeInside serves a client of another node, which has found out who it is.
+func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
+	c := newConn(s, socket, id)
+	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
+	c.open = c.rights == nil
+	c.paced.Meter.Store(s.usage.Meter(id.Name))
+	c.connected.Store(true)
+	s.run(c)
+}
+
+// run serves a connection until it has ended and is closed.
+func (s *Server) run(c *conn) {
+	if !s.add(c) {
+		c.out.Stop()
+		c.hangUp()
+		return
+	}
+	defer s.done.Done()
+	defer s.forget(c)
+	var writing sync.WaitGroup
+	writing.Go(c.write)
+	c.read()
+	writing.Wait()
+	c.spare.Close()
+}
+
+// errAuthorization refuses a client that the node does not know.
+const errAuthorization = protocol.Error("Authorization Violation")
+
+// connect serves CONNECT.
+func (c *conn) connect(given []byte) error {
+	o := protocol.Options{Verbose: true, Echo: true}
+	if err := json.Unmarshal(given, &o); err != nil {
+		return protocol.ErrParser
+	}
+	token := o.Token
+	if token == "" { // many programs only know a name and a password
+		token = o.Password
+	}
+	o.Token, o.Password = "", ""
+	if !c.inside {
+		o.Hops = 0
+	}
+	c.options = o
+	c.headers.Store(o.Headers)
+	if c.server.node.Secure() && !c.connected.Load() {
+		c.deciding.Lock()
+		defer c.deciding.Unlock()
+		if err := c.identify(token); err != nil {
+			c.log.Info("a client is not known", zap.Error(err))
+			return errAuthorization
+		}
+		c.rights = c.server.node.Rights(c.identity)
+		if err := c.countConnection(); err != nil {
+			return err
+		}
+	}
+	if !c.connected.Swap(true) {
+		c.enroll()
+		c.log.Debug("client connected", zap.String("name", o.Name), zap.String("software", o.Lang+" "+o.Version))
+	}
+	return nil
+}
+
+// StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
+func (s *Server) StreamsChanged() {
+	s.tails.changed()
+	s.mu.Lock()
+	streams := slices.Collect(maps.Values(s.streams))
+	s.mu.Unlock()
+	for _, one := range streams {
+		if !one.log.Leads() {
+			one.followed.Store(true)
+		}
+		one.wakeAll() // they end if the stream is gone, or another node leads it
+	}
+}
+
+// tend looks after the streams each second. It releases those that are gone, and starts the consumers that work without being asked.
+func (s *Server) tend() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-s.ctx.Done():
+			return
+		}
+		s.tendStreams()
+		for _, st := range s.node.Catalog().Living() {
+			s.resume(st)
+		}
+	}
+}
+
+// closeStreams releases the streams for whose logs over returns true.
+func (s *Server) closeStreams(over func(Log) bool) {
+	var all []*stream
+	s.mu.Lock()
+	for id, one := range s.streams {
+		if over(one.log) {
+			delete(s.streams, id)
+			all = append(all, one)
+		}
+	}
+	s.mu.Unlock()
+	for _, one := range all {
+		one.held.Close()
+	}
+}
+
+// Disconnect closes all connections without a word, and takes no more. Messages on their way to streams may be lost. Close must follow.
+func (s *Server) Disconnect() {
+	s.mu.Lock()
+	s.ended = true
+	s.mu.Unlock()
+	for _, c := range s.all() {
+		c.hangUp()
+	}
+	s.die()
+}
+
+// add counts a connection, unless the server is closed. The caller calls forget and done.Done.
+func (s *Server) add(c *conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ended {
+		s.conns[c] = struct{}{}
+		s.done.Add(1)
+	}
+	return !s.ended
+}
+
+func (s *Server) forget(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
+}
+
+func (s *Server) all() []*conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make([]*conn, 0, len(s.conns))
+	for c := range s.conns {
+		all = append(all, c)
+	}
+	return all
+}
+
+// watch looks at the connections from time to time.
+func (s *Server) watch() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case now := <-tick.C:
+			limits, lists := s.node.Limits(), s.addresses(false)
+			for _, c := range s.all() {
+				if addresses := lists[c.news.side]; c.news.wanted.Load() && !slices.Equal(c.news.told, addresses) {
+					c.news.told = addresses
+					c.say(c.info(s.node.Secure(), addresses, false))
+				}
+				c.batches.Forget(now.Add(-batches.Patience))
+				c.look(now, &limits)
+				c.recheck()
+				if s.cutOff.Load() && c.needsStreams() {
+					c.sendAway()
+				}
+			}
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
+func (s *Server) Close(ctx context.Context) {
+	s.mu.Lock()
+	s.ended = true
+	streams := slices.Collect(maps.Values(s.streams))
+	s.mu.Unlock()
+	others := s.addresses(true)
+	for _, c := range s.all() {
+		if c.news.wanted.Swap(false) {
+			c.say(c.info(s.node.Secure(), others[c.news.side], true))
+		}
+		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
+	}
+	s.tails.close()
+	s.cancel()
+	stop := context.AfterFunc(ctx, func() {
+		for _, c := range s.all() {
+			c.hangUp()
+		}
+	})
+	defer stop()
+	defer time.AfterFunc(lastWrites, s.hush).Stop()
+	for _, one := range streams {
+		one.mu.Lock()
+		consumers := slices.Collect(maps.Values(one.consumers))
+		one.mu.Unlock()
+		for _, k := range consumers {
+			<-k.stopped
+		}
+	}
+	s.hush()
+	s.done.Wait()
+	s.closeStreams(func(Log) bool { return true })
+}
+
+// lastWrites is how long a client may take to read its last answers.
+const lastWrites = 3 * time.Second
+
+func (s *Server) stopping() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ended
+}
+
+// hangUp closes the connection.
+func (c *conn) hangUp() { _ = c.socket.Close() }

@@ -1,0 +1,194 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// stream is what the server knows of a stream that this node leads.
+type stream struct {
+	server *Server
+	log    Log
+	held   *streamrules.Stream
+	// followed is set if this node was seen to follow. Then its consumers end, and the node makes another stream when it leads.
+	followed atomic.Bool
+
+	settings atomic.Pointer[target] // see config
+
+	mu        *sync.Mutex         // that of held; guards the fields below
+	index     *subjectindex.Index // that of held
+	consumers map[string]*consumer
+
+	tending atomic.Bool // tend runs
+	failing bool        // tend has failed the last time
+
+	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
+	making   sync.Mutex // held while a consumer begins to run
+
+	checking sync.Mutex // held while a message is compared with the log and stored
+}
+
+// config returns configOf the stream. It parses the settings only after they have changed.
+func (s *stream) config() *jsapi.StreamConfig {
+	st, known := s.log.Stream(), s.settings.Load()
+	if known == nil || known.stream != st {
+		known = &target{stream: st, config: jsapi.ConfigOf(st)}
+		s.settings.Store(known)
+	}
+	return known.config
+}
+
+// wakeAll has all consumers look for something to do.
+func (s *stream) wakeAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.consumers {
+		k.wake()
+	}
+}
+
+// startTime is how long a request waits for a new stream.
+const startTime = 5 * time.Second
+
+func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
+	if err := jsapi.Served(st); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	known := s.streams[st.ID]
+	s.mu.Unlock()
+	if known != nil && !known.log.Gone() && !(known.followed.Load() && known.log.Leads()) {
+		return known, nil
+	}
+	log, err := s.node.Log(st.ID, 0)
+	for end := time.Now().Add(startTime); errors.Is(err, ErrStarting) && time.Now().Before(end) && s.ctx.Err() == nil; { // it was just created
+		time.Sleep(startTime / 1000)
+		log, err = s.node.Log(st.ID, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if other := s.streams[st.ID]; other != nil && other != known {
+		return other, nil
+	}
+	if known != nil {
+		s.done.Go(known.held.Close)
+	}
+	store, _ := log.(streamrules.Store)
+	now := &stream{server: s, log: log, held: streamrules.Open(heldLog{log}, store, s.memory.Index.Open())}
+	now.mu, now.index = &now.held.Mu, now.held.Index
+	now.followed.Store(!log.Leads())
+	s.streams[st.ID] = now
+	return now, nil
+}
+
+// offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
+// millisecond, unless the node remembers when it was committed.
+func (s *stream) offsetAt(t time.Time) (uint64, error) {
+	offset, err := s.log.OffsetAt(t.UnixMilli())
+	log, remembers := s.log.(interface{ CommittedBefore(time.Time) uint64 })
+	if err != nil || !remembers {
+		return offset, err
+	}
+	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
+		offset++
+	}
+	later, err := s.log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
+	return min(max(offset, log.CommittedBefore(t)), later), err
+}
+
+// replicas returns the nodes of the stream.
+func (s *stream) replicas() *jsapi.Cluster { return s.server.replicasOf(s.log.Stream()) }
+
+func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
+	node, knows := s.node.(interface {
+		Replicas(*cluster.Stream) []Replica
+	})
+	if !knows {
+		return &jsapi.Cluster{Name: s.self.Cluster, Leader: s.name}
+	}
+	c := &jsapi.Cluster{Name: s.self.Cluster}
+	for _, r := range node.Replicas(st) {
+		if r.Leads {
+			c.Leader = r.Name
+		} else {
+			c.Replicas = append(c.Replicas, jsapi.Replica{Name: r.Name, Current: r.Up && r.Lag == 0, Offline: !r.Up, Lag: r.Lag})
+		}
+	}
+	return c
+}
+
+// mostDeleted is how many sequences of deleted messages an answer lists at most. They take less than a message may have.
+const mostDeleted = 40_000
+
+// cheapIndex is up to how many records the node reads to describe a stream of which it has no index yet.
+const cheapIndex = 1 << 20
+
+// state describes the stream. With a filter it lists its subjects, too.
+func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
+	filter := r.Filter
+	first, end, err := s.held.Estimate()
+	if err != nil {
+		return out, err
+	}
+	start, _, bytes := s.log.Bounds()
+	if out.Messages = end - first; end > start { // without an index: the log has as many bytes as all its records
+		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
+	}
+	recovered := s.log.Stream().Partitions[0].Span(start, end) < end-start // the offsets do not tell how many records there are
+	if rules := s.held.Rules(); recovered || s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
+		err := s.held.Look(func(x *subjectindex.Index) {
+			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
+			out.Subjects = len(x.ByName)
+			out.NumDeleted = int(end - first - x.Seen)
+			if r.Deleted && out.NumDeleted <= mostDeleted {
+				for offset := range x.Gaps {
+					out.Deleted = append(out.Deleted, sequence(offset))
+				}
+			}
+			if filter == "" {
+				return
+			}
+			out.BySubject = make(map[string]uint64)
+			x.Each(subjectindex.NewSelection(filter), func(s *subjectindex.Subject) { out.BySubject[s.Name] = s.Count })
+		})
+		if err != nil {
+			return out, err
+		}
+	}
+	if r.Deleted && out.NumDeleted > mostDeleted {
+		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
+	}
+	s.mu.Lock()
+	out.Consumers = len(s.names(s.log.Stream()))
+	s.mu.Unlock()
+	if out.LastSeq = end; end == 0 {
+		return out, nil
+	}
+	out.FirstSeq = sequence(first)
+	if last := s.held.LastTime(); last != 0 {
+		out.LastTime = timeOf(last)
+	}
+	if out.Messages == 0 {
+		return out, nil
+	}
+	// A record that cannot be read has no time. The rest of the answer is still right.
+	_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
+	_, _ = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
+	return out, nil
+}
+
+// bounded returns a context for what a request asks of the cluster.
+func (s *Server) bounded() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ctx, requestTime)
+}

@@ -1,0 +1,311 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// streamFunctions make, change and describe streams.
+var streamFunctions = []function{
+	{name: "STREAM.CREATE", args: 1, answer: "stream_create_response", number: 10052, serve: (*call).createStream},
+	{name: "STREAM.UPDATE", args: 1, answer: "stream_update_response", number: 10052, serve: (*call).updateStream},
+	{name: "STREAM.DELETE", args: 1, answer: "stream_delete_response", number: 10050, anywhere: true, serve: (*call).deleteStream},
+	{name: "STREAM.INFO", args: 1, answer: "stream_info_response", serve: (*call).streamInfo},
+	{name: "STREAM.LIST", answer: "stream_list_response", serve: (*call).listStreams},
+	{name: "STREAM.NAMES", answer: "stream_names_response", serve: (*call).nameStreams},
+	{name: "STREAM.PURGE", args: 1, answer: "stream_purge_response", number: 10110, serve: (*call).purgeStream},
+}
+
+func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
+	opened, err := s.openStream(st)
+	if err != nil {
+		return nil, err
+	}
+	state, err := opened.state(&r)
+	if err != nil {
+		return nil, err
+	}
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: opened.replicas(), Time: time.Now().UTC()}, nil
+}
+
+func (q *call) createStream() (any, error) {
+	c, err := jsapi.ParseStreamConfig(q.body)
+	if err != nil {
+		return nil, err
+	}
+	if c.Name != q.args[0] {
+		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
+	}
+	if err := q.may(auth.CreateStream, c.Name, c.Subjects...); err != nil {
+		return nil, err
+	}
+	ctx, cancel := q.server.bounded()
+	defer cancel()
+	catalog := q.server.node.Catalog()
+	st := catalog.Stream(c.Name)
+	made := false
+	if st == nil {
+		if nodes := len(catalog.Nodes); c.Replicas > max(nodes, 1) {
+			return nil, jsapi.Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", max(nodes, 1), c.Replicas)
+		}
+		notes, err := c.Notes()
+		if err = cmp.Or(err, c.Possible(catalog, nil)); err != nil {
+			return nil, err
+		}
+		st, err = q.acting().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
+			Retention: c.NativeRetention(), KeepLatest: uint32(jsapi.Positive(c.MaxPer)), Notes: notes})
+		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
+			st = q.server.node.Catalog().Stream(c.Name)
+		} else if err != nil {
+			return nil, err
+		}
+		if made = err == nil; st == nil {
+			return nil, err
+		}
+	}
+	if !made {
+		if err := jsapi.Served(st); err != nil {
+			return nil, err
+		}
+		has := jsapi.ConfigOf(st)
+		if c.Replicas == 0 {
+			c.Replicas = has.Replicas
+		}
+		if !c.Same(has) {
+			return nil, jsapi.Refuse(400, 10058, "stream name already in use with a different configuration")
+		}
+	}
+	q.server.StreamsChanged()
+	if made { // this node may have no replica of it
+		q.server.node.Spread(ctx)
+		return jsapi.Created{StreamInfo: q.server.unopened(st, jsapi.StreamState{}), DidCreate: true}, nil
+	}
+	info, err := q.overview(ctx, st)
+	return jsapi.Created{StreamInfo: info}, err
+}
+
+func (q *call) updateStream() (any, error) {
+	c, err := jsapi.ParseStreamConfig(q.body)
+	if err != nil {
+		return nil, err
+	}
+	if c.Name != q.args[0] {
+		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
+	}
+	st := q.server.node.Catalog().Stream(c.Name)
+	if st == nil {
+		return nil, jsapi.ErrNoStream
+	}
+	if err := jsapi.Served(st); err != nil {
+		return nil, err
+	}
+	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(jsapi.ConfigOf(st).Changes(c), c.Possible(q.server.node.Catalog(), st)); err != nil {
+		return nil, err
+	}
+	change := cluster.StreamUpdate{Seal: c.Sealed && !st.Sealed}
+	if !slices.Equal(st.Subjects, c.Subjects) {
+		change.Subjects = c.Subjects
+		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool { return !slices.Contains(c.Subjects, f) })
+	}
+	if keep := c.NativeRetention(); keep != st.Retention {
+		change.Retention = &keep
+	}
+	if c.Replicas != 0 && c.Replicas != int(st.Replicas) {
+		if c.Replicas > max(len(q.server.node.Catalog().Nodes), 1) {
+			return nil, jsapi.Refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
+		}
+		replicas := uint8(c.Replicas)
+		change.Replicas = &replicas
+	}
+	if per := uint32(jsapi.Positive(c.MaxPer)); per != st.KeepLatest {
+		change.KeepLatest = &per
+	}
+	if change.Notes, err = c.Notes(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := q.server.bounded()
+	defer cancel()
+	if st, err = q.acting().UpdateStream(ctx, c.Name, change); err != nil {
+		return nil, err
+	}
+	q.server.StreamsChanged()
+	q.server.node.Spread(ctx)
+	if s, err := q.server.openStream(st); err == nil {
+		_ = s.held.ConsumersChange() // the stream may keep messages by interest from now on; after an error, tend does this
+	}
+	return q.server.describe(st, jsapi.InfoRequest{})
+}
+
+func (q *call) deleteStream() (any, error) {
+	st := q.server.node.Catalog().Stream(q.args[0])
+	if st == nil {
+		return nil, jsapi.ErrNoStream
+	}
+	if err := q.may(auth.DeleteStream, st.Name, st.AllSubjects()...); err != nil {
+		return nil, err
+	}
+	ctx, cancel := q.server.bounded()
+	defer cancel()
+	if err := q.acting().DeleteStream(ctx, st.Name); err != nil {
+		return nil, err
+	}
+	q.server.node.Spread(ctx)
+	return jsapi.Success{Success: true}, nil
+}
+
+// known returns the stream that the request names, if the client may know of it.
+func (q *call) known() (*cluster.Stream, error) {
+	st := q.server.node.Catalog().Stream(q.args[0])
+	if st == nil {
+		return nil, jsapi.ErrNoStream
+	}
+	return st, q.may(auth.Describe, st.Name, st.AllSubjects()...)
+}
+
+// subjectsPage is how many subjects one answer lists.
+const subjectsPage = 100_000
+
+func (q *call) streamInfo() (any, error) {
+	var r jsapi.InfoRequest
+	if err := jsapi.Decode(q.body, &r); err != nil {
+		return nil, err
+	}
+	st, err := q.known()
+	if err != nil {
+		return nil, err
+	}
+	if r.Filter != "" { // subjects tell as much as keys do
+		if err := q.may(auth.Read, "", jsapi.Narrowed(st, r.Filter)...); err != nil {
+			return nil, err
+		}
+	}
+	info, err := q.server.describe(st, r)
+	if err != nil || r.Filter == "" {
+		return info, err
+	}
+	names := make([]string, 0, len(info.State.BySubject))
+	for name := range info.State.BySubject {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	part, place := jsapi.Paged(names, r.Offset, subjectsPage)
+	if len(part) < len(names) {
+		some := make(map[string]uint64, len(part))
+		for _, name := range part {
+			some[name] = info.State.BySubject[name]
+		}
+		info.State.BySubject = some
+	}
+	return struct {
+		jsapi.Page
+		*jsapi.StreamInfo
+	}{place, info}, nil
+}
+
+// listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
+func (q *call) listed(subject string) (all []*cluster.Stream) {
+	sees := q.sees()
+	for _, st := range q.server.node.Catalog().Living() {
+		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
+			sees(st) {
+			all = append(all, st)
+		}
+	}
+	return all
+}
+
+const (
+	namesPage = 1024
+	infosPage = 256
+)
+
+func (q *call) nameStreams() (any, error) {
+	var r jsapi.ListRequest
+	if err := q.decode(&r); err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, st := range q.listed(r.Subject) {
+		names = append(names, st.Name)
+	}
+	part, place := jsapi.Paged(names, r.Offset, namesPage)
+	return struct {
+		jsapi.Page
+		Streams []string `json:"streams"`
+	}{place, part}, nil
+}
+
+func (q *call) listStreams() (any, error) {
+	var r jsapi.ListRequest
+	if err := q.decode(&r); err != nil {
+		return nil, err
+	}
+	part, place := jsapi.Paged(q.listed(r.Subject), r.Offset, infosPage)
+	infos, missing := []*jsapi.StreamInfo{}, []string(nil)
+	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTime)
+	defer cancel()
+	for _, st := range part {
+		info, err := q.overview(ctx, st)
+		if err != nil { // it was just deleted, or no node leads it
+			missing = append(missing, st.Name)
+			continue
+		}
+		infos = append(infos, info)
+	}
+	return struct {
+		jsapi.Page
+		Streams []*jsapi.StreamInfo `json:"streams"`
+		Missing []string            `json:"missing,omitempty"`
+	}{place, infos, missing}, nil
+}
+
+// confirmTime is how long a list waits until the replicas of this node are up to date. After that it shows what they have.
+const confirmTime = time.Second
+
+// overview describes a stream that another node may lead.
+func (q *call) overview(ctx context.Context, st *cluster.Stream) (*jsapi.StreamInfo, error) {
+	s, err := q.server.openStream(st)
+	if err != nil {
+		return q.outline(st)
+	}
+	if !s.log.Leads() {
+		_ = s.log.Confirm(ctx)
+	}
+	return q.server.describe(st, jsapi.InfoRequest{})
+}
+
+// outline describes a stream of which this node has no replica, as far as any client can see.
+func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
+	c, err := q.publisher()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := q.server.bounded()
+	defer cancel()
+	has, err := c.Stream(ctx, st.Name)
+	if err != nil {
+		return nil, err
+	}
+	p := has.Partitions[0]
+	state := jsapi.StreamState{Messages: st.Partitions[0].Span(p.LogStart, p.HighWatermark), Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: q.server.countConsumers(ctx, st)}
+	if p.HighWatermark > 0 {
+		state.FirstSeq = sequence(p.LogStart)
+	}
+	return q.server.unopened(st, state), nil
+}
+
+// unopened describes a stream of which this node may have no replica.
+func (s *Server) unopened(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
+}

@@ -1,0 +1,125 @@
+package nats
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// mostSubscriptions is how many subscriptions a client may have.
+const mostSubscriptions = 1 << 16
+
+var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", mostSubscriptions)
+
+// subscribe serves SUB. It returns false if the client may not do that.
+func (c *conn) subscribe(o *protocol.Operation) bool {
+	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
+	if id := new(auth.Identity); c.route != nil && len(o.Head) > 0 && json.Unmarshal(o.Head, id) == nil {
+		s.rights = c.server.node.Rights(*id)
+	}
+	c.mu.Lock()
+	repeated, count := c.subs[s.sid] != nil, len(c.subs)
+	c.mu.Unlock()
+	var err error
+	switch {
+	case repeated: // that changes nothing
+		return true
+	case !protocol.ValidFilter(s.filter):
+		err = errFilter
+	case count >= mostSubscriptions && c.route == nil:
+		err = errSubscriptions
+	case !protocol.Private(s.filter) && !protocol.ShortInbox(s.filter): // see mayGet
+		err = c.may(auth.Read, "", s.filter)
+	}
+	if err == nil {
+		s.uncount, err = c.meter.Open(auth.Subscriptions)
+	}
+	if err == nil {
+		if err = c.state.Take(s.size()); err != nil {
+			s.uncount()
+		}
+		if err != nil && c.route != nil && !c.route.full {
+			c.route.full = true
+			c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
+		}
+	}
+	if err != nil {
+		c.violates("Subscription", s.filter, err)
+		return false
+	}
+	c.mu.Lock()
+	c.subs[s.sid] = s
+	c.mu.Unlock()
+	c.noteSubject(roster.Subscribe, s.filter)
+	if !c.inside && !protocol.Private(s.filter) {
+		c.server.tails.add(s)
+		c.unheard = true
+	}
+	c.server.router.tree.Add(s.filter, s) // first: a push consumer of another node sends as soon as it learns of the subscription
+	if !c.inside && c.route == nil {
+		c.server.mesh.announce(s)
+		c.unsettled = true
+	}
+	c.server.subscribed(s)
+	c.mu.Lock()
+	ended := c.subs[s.sid] != s // another goroutine has ended it meanwhile
+	c.mu.Unlock()
+	if ended {
+		c.server.drop(s)
+	}
+	return true
+}
+
+// settle waits until the other nodes know the subscriptions of the client.
+func (c *conn) settle() {
+	if c.unsettled {
+		c.server.mesh.settle()
+	}
+	c.unsettled, c.unheard = false, false
+}
+
+var errFilter = errors.New("the subject has an empty token, or > before its end")
+
+// unsub serves UNSUB.
+func (c *conn) unsub(sid string, most int64) {
+	c.mu.Lock()
+	s := c.subs[sid]
+	c.mu.Unlock()
+	if s == nil { // clients say it again after the last message has come
+		return
+	}
+	s.max.Store(most)
+	c.unsettled = c.unsettled || !c.inside
+	if most == 0 || s.got.Load() >= most {
+		c.unsubscribe(s)
+	}
+}
+
+// unsubscribe ends a subscription.
+func (c *conn) unsubscribe(s *subscription) {
+	c.mu.Lock()
+	known := c.subs[s.sid] == s
+	if known {
+		delete(c.subs, s.sid)
+	}
+	c.mu.Unlock()
+	if known {
+		c.server.drop(s)
+		c.state.Add(-s.size())
+		s.uncount()
+		c.eachLink(func(l *link) { l.forget(s) })
+	}
+}
+
+// drop ends a subscription.
+func (s *Server) drop(sub *subscription) {
+	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
+	s.router.tree.Remove(sub.filter, sub)
+	s.tails.remove(sub)
+}
