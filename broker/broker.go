@@ -55,7 +55,7 @@ func (n *Node) AdminAddr() net.Addr { return n.parts.Port.AdminAddr() }
 func (n *Node) KafkaAddr() net.Addr { return n.parts.Port.KafkaAddr() }
 
 // NATSAddr returns where programs that speak the protocol of NATS are served, or nil.
-func (n *Node) NATSAddr() net.Addr { return n.parts.Gateways.NATSAddr() }
+func (n *Node) NATSAddr() net.Addr { return n.parts.NATS.Addr() }
 
 // Failed is closed when the node can serve no more and its process should end; Err says why.
 func (n *Node) Failed() <-chan struct{} { return n.parts.Failed() }

@@ -24,6 +24,7 @@ var parts = []string{
 	"frontend/native",
 	"gateway",
 	"frontend/httpapi",
+	"frontend/natsport",
 	"frontend/kafka/coordinator", "frontend/kafka",
 	"manage", "node", "sim", "sim/run", "nodetest", "frontend/conformance",
 }

@@ -85,7 +85,7 @@ func (m *team) native(at int) (*client.Client, error) {
 func (m *team) nats(at int) (*nats.Conn, error) {
 	config := must(creds.Open(m.certs, creds.Client))(m.t).ClientConfig("127.0.0.1", creds.ProtocolClient)
 	config.NextProtos = nil
-	c, err := nats.Connect(m.nodes[at].Gateways.NATSAddr().String(), nats.Secure(config), nats.Timeout(Patience), nats.NoReconnect(), nats.IgnoreDiscoveredServers(),
+	c, err := nats.Connect(m.nodes[at].NATS.Addr().String(), nats.Secure(config), nats.Timeout(Patience), nats.NoReconnect(), nats.IgnoreDiscoveredServers(),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err == nil {
 		m.t.Cleanup(c.Close)

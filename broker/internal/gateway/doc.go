@@ -1,2 +1,2 @@
-// Package gateway connects the packages logapi and nats with the node.
+// Package gateway connects package logapi with the node.
 package gateway

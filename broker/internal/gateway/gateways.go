@@ -1,20 +1,17 @@
 package gateway
 
 import (
-	"sync/atomic"
-
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/logapi"
 )
 
-// Gateways serve the clients of gRPC and NATS.
+// Gateways serve the clients of gRPC.
 type Gateways struct {
 	*env.Env
 	guard    *access.Guard
@@ -24,18 +21,13 @@ type Gateways struct {
 	port     *port.Port
 	server   *native.Server
 
-	nats      *natsPort                // nil: clients of NATS are not served
-	natsReady atomic.Pointer[natsPort] // the same, for goroutines that run before it is set
-	LogAPI    *logapi.Service
+	LogAPI *logapi.Service
 }
 
 // New returns the Gateways of a node. It starts nothing.
 func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
 	gw := &Gateways{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, server: srv}
-	en.NATSWindow, en.AdoptNATS = nats.DuplicateWindow, nats.AdoptConsumer
 	gw.peers.Offer(peer.ForClient, gw.relay)
-	gw.peers.Offer(peer.ForNATS, gw.natsClient)
-	gw.peers.Offer(peer.ForNATSRoute, gw.natsRoute)
 	gw.LogAPI = logapi.New(gw.LogNode(), gw.Log.Named("log-api"))
 	return gw
 }

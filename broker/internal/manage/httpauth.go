@@ -29,7 +29,7 @@ func (mg *Manager) jetStreamPage(c net.Conn, r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mg.gateways.MonitorNATS(r.Context(), id)
+	return mg.nats.Monitor(r.Context(), id)
 }
 
 // authorizePage decides who may see a page over HTTP, in a node with certificates (web.Config.Authorize).

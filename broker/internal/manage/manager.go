@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
 	"github.com/tidewire/tidewire/broker/internal/gateway"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
@@ -38,6 +39,7 @@ type Manager struct {
 	port      *port.Port
 	server    *native.Server
 	gateways  *gateway.Gateways
+	nats      *natsport.Port
 
 	web      *web.Server
 	Admin    *admin.Server
@@ -50,8 +52,8 @@ type Manager struct {
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
-	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways, np *natsport.Port) *Manager {
+	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw, nats: np}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})

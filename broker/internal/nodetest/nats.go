@@ -29,7 +29,7 @@ func ServeNATS(c *env.Config) { c.NATSAddress = "127.0.0.1:0" }
 // ConnectNATS connects a client. secure makes the TLS handshake; nil: there is none.
 func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Conn) net.Conn) *NatsClient {
 	t.Helper()
-	conn, err := net.Dial("tcp", n.Gateways.NATSAddr().String())
+	conn, err := net.Dial("tcp", n.NATS.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -29,60 +29,60 @@ import (
 
 // natsPort listens for programs that speak the protocol of NATS. It needs a port of its own: there, the server speaks first.
 type natsPort struct {
-	gateways *Gateways
+	np       *Port
 	listener sys.Listener // nil: the node only serves clients of other nodes, and tends the streams of NATS clients
 	external sys.Listener // for outside clients; nil if there is none
 	server   *nats.Server
 	done     env.Tasks
 }
 
-// ListenNATS binds Config.NATSAddress, if there is one. A node for experiments goes on without it if the port is taken.
-func (gw *Gateways) ListenNATS() error {
-	address := gw.Config().NATSAddress
+// Listen binds Config.NATSAddress, if there is one. A node for experiments goes on without it if the port is taken.
+func (np *Port) Listen() error {
+	address := np.Config().NATSAddress
 	var l sys.Listener
 	var err error
 	if address != "" {
-		l, err = gw.Host.Listen(address)
+		l, err = np.Host.Listen(address)
 	}
 	switch {
-	case err != nil && gw.Config().Dev && errors.Is(err, syscall.EADDRINUSE):
-		gw.Log.Info("clients of NATS are not served, as the port is taken", zap.String("address", address))
+	case err != nil && np.Config().Dev && errors.Is(err, syscall.EADDRINUSE):
+		np.Log.Info("clients of NATS are not served, as the port is taken", zap.String("address", address))
 	case err != nil:
 		return fmt.Errorf("for clients of NATS: %w", err)
 	}
 	var external sys.Listener
-	if address := gw.Config().NATSExternalListener(); address != "" && l != nil {
-		if external, err = gw.Host.Listen(address); err != nil {
+	if address := np.Config().NATSExternalListener(); address != "" && l != nil {
+		if external, err = np.Host.Listen(address); err != nil {
 			_ = l.Close()
 			return fmt.Errorf("for outside NATS clients: %w", err)
 		}
 	}
-	gw.nats = &natsPort{gateways: gw, listener: l, external: external}
-	gw.nats.server = nats.New(natsNode{gw}, natsName(gw.Identity.Node), gw.Log.Named("nats"))
-	if l != nil && gw.Clustered {
-		gw.nats.server.KeepRoutes(gw.Identity.Node)
+	np.nats = &natsPort{np: np, listener: l, external: external}
+	np.nats.server = nats.New(natsNode{np}, natsName(np.Identity.Node), np.Log.Named("nats"))
+	if l != nil && np.Clustered {
+		np.nats.server.KeepRoutes(np.Identity.Node)
 	}
-	gw.natsReady.Store(gw.nats)
-	for _, l := range gw.nats.listeners() {
-		gw.nats.done.Go(func() { gw.nats.run(l) })
+	np.natsReady.Store(np.nats)
+	for _, l := range np.nats.listeners() {
+		np.nats.done.Go(func() { np.nats.run(l) })
 	}
 	return nil
 }
 
-// NATSAddr returns where programs that speak the protocol of NATS are served, or nil.
-func (gw *Gateways) NATSAddr() net.Addr {
-	if gw.nats == nil || gw.nats.listener == nil {
+// Addr returns where programs that speak the protocol of NATS are served, or nil.
+func (np *Port) Addr() net.Addr {
+	if np.nats == nil || np.nats.listener == nil {
 		return nil
 	}
-	return gw.nats.listener.Addr()
+	return np.nats.listener.Addr()
 }
 
 // monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
 const monitorTime = 2 * time.Second
 
-// MonitorNATS returns the page /jsz for a client, as JSON.
-func (gw *Gateways) MonitorNATS(ctx context.Context, id auth.Identity) ([]byte, error) {
-	p := gw.natsReady.Load()
+// Monitor returns the page /jsz for a client, as JSON.
+func (np *Port) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
+	p := np.natsReady.Load()
 	if p == nil {
 		return nil, errors.New("this node serves no NATS clients at present: it is starting, or nats.listen is not set")
 	}
@@ -92,9 +92,9 @@ func (gw *Gateways) MonitorNATS(ctx context.Context, id auth.Identity) ([]byte, 
 }
 
 // StreamsChanged tells the listener that the streams of this node have changed.
-func (gw *Gateways) StreamsChanged() {
-	if p := gw.natsReady.Load(); p != nil {
-		gw.Requests.Go(p.server.StreamsChanged)
+func (np *Port) StreamsChanged() {
+	if p := np.natsReady.Load(); p != nil {
+		np.Requests.Go(p.server.StreamsChanged)
 	}
 }
 
@@ -103,21 +103,21 @@ func (p *natsPort) listeners() []sys.Listener {
 }
 
 func (p *natsPort) run(l sys.Listener) {
-	gw := p.gateways
+	np := p.np
 	for {
 		c, err := l.AcceptTCP()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // for example, out of files: new connections wait in the kernel's queue
-			gw.Log.Warn("a client of NATS cannot be accepted", zap.Error(err))
-			gw.Pause(port.AcceptPause)
+			np.Log.Warn("a client of NATS cannot be accepted", zap.Error(err))
+			np.Pause(port.AcceptPause)
 			continue
 		}
-		gw.port.Counts().Accepted.Add(1)
-		limit := int64(gw.Config().MaxConnections)
-		if gw.Connections.Add(1) > limit || !sys.FilesFor(c) || !p.done.Go(func() { p.serve(c) }) {
-			gw.Connections.Add(-1)
+		np.port.Counts().Accepted.Add(1)
+		limit := int64(np.Config().MaxConnections)
+		if np.Connections.Add(1) > limit || !sys.FilesFor(c) || !p.done.Go(func() { p.serve(c) }) {
+			np.Connections.Add(-1)
 			_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 			_, _ = c.Write([]byte("-ERR 'Maximum Connections Exceeded'\r\n"))
 			_ = c.Close()
@@ -126,15 +126,15 @@ func (p *natsPort) run(l sys.Listener) {
 }
 
 func (p *natsPort) serve(c sys.Conn) {
-	gw := p.gateways
-	defer gw.Connections.Add(-1)
-	if gw.Certs == nil {
+	np := p.np
+	defer np.Connections.Add(-1)
+	if np.Certs == nil {
 		p.server.Serve(c, access.Anonymous(c.RemoteAddr()), nil)
 		return
 	}
 	p.server.Serve(c, access.Anonymous(c.RemoteAddr()), func() (net.Conn, auth.Identity, error) {
-		_ = c.SetDeadline(time.Now().Add(gw.Config().HandshakeTimeout))
-		s, err := gw.port.ShakeHands(c)
+		_ = c.SetDeadline(time.Now().Add(np.Config().HandshakeTimeout))
+		s, err := np.port.ShakeHands(c)
 		if err != nil {
 			return nil, auth.Identity{}, err
 		}
@@ -142,16 +142,16 @@ func (p *natsPort) serve(c sys.Conn) {
 	})
 }
 
-// StopNATS ends what ListenNATS began. Only the first call does.
-func (gw *Gateways) StopNATS(ctx context.Context) {
-	if gw.nats != nil {
-		gw.nats.stop(ctx)
+// Stop ends what Listen began. Only the first call does.
+func (np *Port) Stop(ctx context.Context) {
+	if np.nats != nil {
+		np.nats.stop(ctx)
 	}
 }
 
-// DisconnectNATS closes the listener and the connections of its clients, and tells them nothing. StopNATS must follow.
-func (gw *Gateways) DisconnectNATS() {
-	if p := gw.nats; p != nil {
+// Disconnect closes the listener and the connections of its clients, and tells them nothing. Stop must follow.
+func (np *Port) Disconnect() {
+	if p := np.nats; p != nil {
 		for _, l := range p.listeners() {
 			_ = l.Close()
 		}
@@ -169,31 +169,31 @@ func (p *natsPort) stop(ctx context.Context) {
 }
 
 // natsNode is the node as package nats sees it (nats.Node).
-type natsNode struct{ gateways *Gateways }
+type natsNode struct{ np *Port }
 
 // Announced returns what clients learn of the cluster: its name, and the address of this node. A lone node has neither.
 func (a natsNode) Announced() (cluster, address string) {
-	gw := a.gateways
-	if !gw.Clustered {
+	np := a.np
+	if !np.Clustered {
 		return "", ""
 	}
-	cluster = "tidewire-" + gw.Identity.ClusterHex[:8]
-	if gw.nats.listener == nil {
+	cluster = "tidewire-" + np.Identity.ClusterHex[:8]
+	if np.nats.listener == nil {
 		return cluster, ""
 	}
-	return cluster, natsAdvertised(gw.Config().NATSAdvertise, gw.nats.listener.Addr().(*net.TCPAddr), gw.Address)
+	return cluster, natsAdvertised(np.Config().NATSAdvertise, np.nats.listener.Addr().(*net.TCPAddr), np.Address)
 }
 
 // External returns the address of this node for outside clients. A lone node announces none.
 func (a natsNode) External() string {
-	if gw := a.gateways; gw.Clustered && gw.nats.external != nil {
-		return gw.Config().NATSExternalAdvertise
+	if np := a.np; np.Clustered && np.nats.external != nil {
+		return np.Config().NATSExternalAdvertise
 	}
 	return ""
 }
 
 // Outside reports whether a connection with this local address is that of an outside client.
-func (a natsNode) Outside(local net.Addr) bool { return a.gateways.SideOf(local) == env.Outside }
+func (a natsNode) Outside(local net.Addr) bool { return a.np.SideOf(local) == env.Outside }
 
 // natsAdvertised returns the address at which clients reach a listener; empty if they shall not learn it. own is the address that other nodes use.
 func natsAdvertised(setting string, bound *net.TCPAddr, own string) string {
@@ -211,7 +211,7 @@ func natsAdvertised(setting string, bound *net.TCPAddr, own string) string {
 
 // Limits implements nats.Node.
 func (a natsNode) Limits() nats.Limits {
-	c := a.gateways.Config()
+	c := a.np.Config()
 	return nats.Limits{Handshake: c.HandshakeTimeout, Idle: c.IdleTimeout, Frame: c.FrameTimeout, Slow: c.SlowConsumerTimeout, Settle: natsSettle}
 }
 
@@ -220,79 +220,79 @@ const natsSettle = 3 * time.Second
 
 // Unsent implements nats.Node.
 func (a natsNode) Unsent(more int64) (most int64) {
-	return a.gateways.Config().MostUnsent(a.gateways.Outbound.Add(more))
+	return a.np.Config().MostUnsent(a.np.Outbound.Add(more))
 }
 
 // Unserved implements nats.Node.
 func (a natsNode) Unserved(more int64) (fits bool) {
-	return a.gateways.Inbound.Add(more) <= a.gateways.Config().InboundMemory
+	return a.np.Inbound.Add(more) <= a.np.Config().InboundMemory
 }
 
 // Memory implements memory.Node.
-func (a natsNode) Memory() *memory.Memory { return a.gateways.Memory }
+func (a natsNode) Memory() *memory.Memory { return a.np.Memory }
 
 // Usage is for quota.Of.
-func (a natsNode) Usage() *quota.Book { return &a.gateways.Usage }
+func (a natsNode) Usage() *quota.Book { return &a.np.Usage }
 
 // Roster is for roster.Of.
-func (a natsNode) Roster() *roster.Roster { return &a.gateways.Clients }
+func (a natsNode) Roster() *roster.Roster { return &a.np.Clients }
 
 // Closed implements nats.Node.
 func (a natsNode) Closed(why nats.Cause) {
-	a.gateways.Closures[map[nats.Cause]env.CloseReason{nats.ClosedHandshake: env.ClosedHandshake, nats.ClosedIdle: env.ClosedIdle,
+	a.np.Closures[map[nats.Cause]env.CloseReason{nats.ClosedHandshake: env.ClosedHandshake, nats.ClosedIdle: env.ClosedIdle,
 		nats.ClosedFrame: env.ClosedFrame, nats.ClosedUnread: env.ClosedConsumer}[why]].Add(1)
 }
 
 // Secure implements nats.Node.
-func (a natsNode) Secure() bool { return a.gateways.Certs != nil }
+func (a natsNode) Secure() bool { return a.np.Certs != nil }
 
 // Identify implements nats.Node. A certificate has said before who the client is, if it has one and no token.
 func (a natsNode) Identify(ctx context.Context, id *auth.Identity, token string) error {
 	if token == "" {
-		return a.gateways.guard.Unknown(id, a.gateways.guard.Known(id))
+		return a.np.guard.Unknown(id, a.np.guard.Known(id))
 	}
-	return a.gateways.guard.Bearer(ctx, id, "Bearer "+token)
+	return a.np.guard.Bearer(ctx, id, "Bearer "+token)
 }
 
 // Valid implements nats.Node.
 func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
-	now := a.gateways.guard.Rules()
+	now := a.np.guard.Rules()
 	if now == nil {
 		return nil, nil
 	}
-	return now, a.gateways.guard.Unknown(id, a.gateways.guard.Valid(id, time.Now()))
+	return now, a.np.guard.Unknown(id, a.np.guard.Valid(id, time.Now()))
 }
 
 // Rights implements nats.Node.
 func (a natsNode) Rights(id auth.Identity) nats.Rights {
-	if _, standard := a.gateways.Config().Authorizer.(auth.AllowClients); standard && a.gateways.Certs == nil {
+	if _, standard := a.np.Config().Authorizer.(auth.AllowClients); standard && a.np.Certs == nil {
 		return nil
 	}
-	return a.gateways.engine.As(id).May
+	return a.np.engine.As(id).May
 }
 
 // Catalog implements nats.Node.
-func (a natsNode) Catalog() *cluster.State { return a.gateways.Catalog.State() }
+func (a natsNode) Catalog() *cluster.State { return a.np.Catalog.State() }
 
 // Connect implements nats.Node.
 func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	return client.Connect(ctx, a.gateways.Address, client.WithDialer(a.gateways.dialAs(id)), client.WithName(native.NATSClientName),
+	return client.Connect(ctx, a.np.Address, client.WithDialer(a.np.dialAs(id)), client.WithName(native.NATSClientName),
 		client.WithCloseTimeout(0), client.WithLocalReads())
 }
 
 // WireError implements nats.Node.
-func (a natsNode) WireError(err error) *wire.Error { return a.gateways.WireError(err) }
+func (a natsNode) WireError(err error) *wire.Error { return a.np.WireError(err) }
 
 // SetCutOff tells the clients of NATS that the node is cut off, or is not any more.
-func (gw *Gateways) SetCutOff(is bool) {
-	if p := gw.natsReady.Load(); p != nil {
+func (np *Port) SetCutOff(is bool) {
+	if p := np.natsReady.Load(); p != nil {
 		p.server.SetCutOff(is)
 	}
 }
 
 // ConsumerChanged tells the clients of NATS that an operator has moved or removed a consumer.
-func (gw *Gateways) ConsumerChanged(stream uint64, name string) {
-	if p := gw.natsReady.Load(); p != nil {
+func (np *Port) ConsumerChanged(stream uint64, name string) {
+	if p := np.natsReady.Load(); p != nil {
 		p.server.ConsumerChanged(stream, name)
 	}
 }

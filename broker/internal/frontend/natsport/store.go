@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 var _ streamrules.Store = natsLog{}
 
 // Now implements streamrules.Store.
-func (l natsLog) Now() (now time.Time, trusted bool) { return l.gateways.engine.Keeper().Now() }
+func (l natsLog) Now() (now time.Time, trusted bool) { return l.np.engine.Keeper().Now() }
 
 // StoredAt implements streamrules.Store.
 func (l natsLog) StoredAt(offset uint64, stamp, now int64) int64 {
@@ -33,39 +33,39 @@ func (l natsLog) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 
 // Removes implements streamrules.Store.
 func (l natsLog) Removes() bool {
-	return !l.p.Tiered() && l.gateways.Catalog.State().AllRead(cluster.FormatRemovals) == nil
+	return !l.p.Tiered() && l.np.Catalog.State().AllRead(cluster.FormatRemovals) == nil
 }
 
 // Remove implements streamrules.Store.
 func (l natsLog) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
 
 // MoveStart implements streamrules.Store.
-func (l natsLog) MoveStart(to uint64) error { return l.gateways.engine.Keeper().MoveStart(l.p, to) }
+func (l natsLog) MoveStart(to uint64) error { return l.np.engine.Keeper().MoveStart(l.p, to) }
 
 // Free implements streamrules.Store.
 func (l natsLog) Free(lost, oldest uint64) error {
-	return l.gateways.engine.Keeper().Free(l.p, lost, oldest)
+	return l.np.engine.Keeper().Free(l.p, lost, oldest)
 }
 
 // Retain implements streamrules.Store.
-func (l natsLog) Retain() { l.gateways.engine.Keeper().RetainOnDisk(l.p) }
+func (l natsLog) Retain() { l.np.engine.Keeper().RetainOnDisk(l.p) }
 
 // Consumers implements streamrules.Store.
 func (l natsLog) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }
 
 // Publish implements streamrules.Store.
 func (l natsLog) Publish(ctx context.Context, batch []byte, end uint64) (stored bool, err error) {
-	return l.gateways.engine.PublishUnlessNewer(ctx, l.p, batch, end)
+	return l.np.engine.PublishUnlessNewer(ctx, l.p, batch, end)
 }
 
 // RemoveAs takes records from the log for the client; see engine.Caller.Remove.
 func (l callerLog) RemoveAs(filter, what string, records offsets.Set, erase bool) error {
-	return l.client.caller().Remove(l.gateways.Ctx, l.p, filter, what, records, erase)
+	return l.client.caller().Remove(l.np.Ctx, l.p, filter, what, records, erase)
 }
 
 // Settle is upkeep.Keeper.Settle.
-func (gw *Gateways) Settle(st *cluster.Stream) error {
-	if p := gw.natsReady.Load(); p != nil {
+func (np *Port) Settle(st *cluster.Stream) error {
+	if p := np.natsReady.Load(); p != nil {
 		return p.server.Settle(st)
 	}
 	return errors.New("the node is starting")
@@ -73,19 +73,19 @@ func (gw *Gateways) Settle(st *cluster.Stream) error {
 
 // Replicas tells package nats which nodes have a stream. Only its leader knows how far the others are.
 func (a natsNode) Replicas(st *cluster.Stream) (all []nats.Replica) {
-	gw := a.gateways
-	address, here := gw.replicas.LeaderOf(st.ID)
-	if !gw.Clustered {
-		return []nats.Replica{{Name: natsName(gw.Identity.Node), Leads: true, Up: true}}
+	np := a.np
+	address, here := np.replicas.LeaderOf(st.ID)
+	if !np.Clustered {
+		return []nats.Replica{{Name: natsName(np.Identity.Node), Leads: true, Up: true}}
 	}
-	p, _ := gw.replicas.FindLed(st.ID, 0)
+	p, _ := np.replicas.FindLed(st.ID, 0)
 	for _, id := range st.Partitions[0].Nodes {
 		r := nats.Replica{Name: natsName(id), Leads: here, Up: true}
-		if m := gw.Catalog.State().Nodes[id]; id != gw.Identity.Node {
-			if r.Up = m != nil && gw.peers.IsUp(m.Server()); m != nil && p != nil {
+		if m := np.Catalog.State().Nodes[id]; id != np.Identity.Node {
+			if r.Up = m != nil && np.peers.IsUp(m.Server()); m != nil && p != nil {
 				r.Lag = p.LagOf(m.Server())
 			}
-			r.Leads = r.Up && !here && gw.peers.AddressOfServer(m.Server()) == address
+			r.Leads = r.Up && !here && np.peers.AddressOfServer(m.Server()) == address
 		}
 		all = append(all, r)
 	}

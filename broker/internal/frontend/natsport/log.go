@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -16,8 +16,8 @@ import (
 
 // natsLog is a partition as package nats sees it (nats.Log).
 type natsLog struct {
-	gateways *Gateways
-	p        *replica.Partition
+	np *Port
+	p  *replica.Partition
 }
 
 func (l natsLog) Stream() *cluster.Stream { return l.p.Stream() }
@@ -35,7 +35,7 @@ func (l natsLog) Confirm(ctx context.Context) error { return l.p.Confirm(ctx) }
 func (l natsLog) CatchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	return l.gateways.replicas.CatchUp(ctx, l.p.Stream().ID)
+	return l.np.replicas.CatchUp(ctx, l.p.Stream().ID)
 }
 
 // Bounds implements nats.Log.
@@ -118,14 +118,14 @@ func (r *natsReader) Next(visit func(*nats.Record)) (next uint64, err error) {
 
 // Log implements nats.Node.
 func (a natsNode) Log(stream uint64, partition uint32) (nats.Log, error) {
-	p, err := a.gateways.replicas.Find(stream, partition)
+	p, err := a.np.replicas.Find(stream, partition)
 	if replica.IsStarting(err) {
 		return nil, fmt.Errorf("%w: %w", nats.ErrStarting, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return natsLog{a.gateways, p}, nil
+	return natsLog{a.np, p}, nil
 }
 
 // callerLog is a partition as one client changes it.
@@ -148,7 +148,7 @@ func (l callerLog) DeleteBelow(offset uint64) error { return l.Erase("", offset)
 
 // Erase implements nats.Log.
 func (l callerLog) Erase(filter string, below uint64) error {
-	ctx, cancel := context.WithTimeout(l.gateways.Ctx, env.RequestTimeout)
+	ctx, cancel := context.WithTimeout(l.np.Ctx, env.RequestTimeout)
 	defer cancel()
 	begun, err := l.client.caller().Erase(ctx, admin.Erase{Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})

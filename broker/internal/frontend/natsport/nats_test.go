@@ -1,4 +1,4 @@
-package gateway_test
+package natsport_test
 
 import (
 	"context"
@@ -84,7 +84,7 @@ func TestNATSMovingConsumer(t *testing.T) {
 	defer cancel()
 	mover.Go(func() {
 		for ctx.Err() == nil {
-			n.Gateways.ConsumerChanged(stream, "orders.billing")
+			n.NATS.ConsumerChanged(stream, "orders.billing")
 			runtime.Gosched()
 		}
 	})

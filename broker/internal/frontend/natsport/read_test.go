@@ -1,6 +1,6 @@
 //go:build sim
 
-package gateway_test
+package natsport_test
 
 import (
 	"slices"
@@ -26,7 +26,7 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
 	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	log, err := leader.Gateways.NATSNode().(interface{ As(auth.Identity) nats.Node }).As(auth.Identity{}).Log(st.ID, 0)
+	log, err := leader.NATS.NATSNode().(interface{ As(auth.Identity) nats.Node }).As(auth.Identity{}).Log(st.ID, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

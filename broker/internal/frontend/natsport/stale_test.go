@@ -1,4 +1,4 @@
-package gateway_test
+package natsport_test
 
 import (
 	"fmt"

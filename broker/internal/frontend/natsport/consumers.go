@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -25,7 +25,7 @@ func (l natsLog) Keeper() external.Keeper { return consume.Of(l.p) }
 
 // CountConsumers returns how many consumers NATS clients have stored in a stream.
 func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {
-	return consume.CountOfDoor(ctx, a.gateways.replicas, st)
+	return consume.CountOfDoor(ctx, a.np.replicas, st)
 }
 
 // LastingRights returns the rights of a client that has left a consumer behind; nil if every client may do everything. They end when its token does.
@@ -34,7 +34,7 @@ func (a natsNode) LastingRights(id auth.Identity) nats.Rights {
 	if a.Rights(id) == nil {
 		return nil
 	}
-	guard, known := a.gateways.guard, new(access.Answers)
+	guard, known := a.np.guard, new(access.Answers)
 	return func(action auth.Action, resource string, subjects ...string) error {
 		if err := guard.Valid(&id, time.Now()); err != nil {
 			return err
@@ -49,12 +49,12 @@ func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, i
 	if err != nil {
 		return err
 	}
-	return a.gateways.engine.Forward(ctx, subject, nil, batch, id[:])
+	return a.np.engine.Forward(ctx, subject, nil, batch, id[:])
 }
 
 // KeepConsumer implements nats.Log.
 func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error) {
-	if err := l.gateways.AllRead(cluster.FormatConsumers); err != nil {
+	if err := l.np.AllRead(cluster.FormatConsumers); err != nil {
 		return 0, err
 	}
 	if err := consume.Of(l.p).Command(func(c *consumers.Commands) { c.Configure(name, from, &config) }); err != nil {

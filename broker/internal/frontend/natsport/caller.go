@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -19,7 +19,7 @@ type natsCaller struct {
 // As binds the node to the identity of a client.
 func (a natsNode) As(id auth.Identity) nats.Node { return natsCaller{a, id} }
 
-func (a natsCaller) caller() *engine.Caller { return a.gateways.engine.As(a.id) }
+func (a natsCaller) caller() *engine.Caller { return a.np.engine.As(a.id) }
 
 // CreateStream implements nats.Node.
 func (a natsCaller) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
@@ -48,7 +48,7 @@ func (a natsCaller) Acted(action auth.Action, resource, details string, err erro
 }
 
 // Sees returns a function that reports whether the client may know of a stream.
-func (a natsCaller) Sees() func(*cluster.Stream) bool { return a.gateways.guard.Sees(&a.id) }
+func (a natsCaller) Sees() func(*cluster.Stream) bool { return a.np.guard.Sees(&a.id) }
 
 // errNoCaller refuses a change of a stream for which no client answers.
 var errNoCaller = errors.New("only a client can change a stream")
@@ -60,7 +60,7 @@ func (natsNode) CreateStream(context.Context, cluster.StreamSpec) (*cluster.Stre
 
 // UpdateStream implements nats.Node. Without a client it changes only the notes, which have the settings of consumers.
 func (a natsNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
-	return a.gateways.engine.Note(ctx, name, update.Notes)
+	return a.np.engine.Note(ctx, name, update.Notes)
 }
 
 // DeleteStream implements nats.Node. Only the result of As deletes streams.

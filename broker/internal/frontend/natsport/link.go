@@ -1,4 +1,4 @@
-package gateway
+package natsport
 
 import (
 	"context"
@@ -19,16 +19,16 @@ import (
 
 // Leader implements nats.Node.
 func (a natsNode) Leader(stream uint64) (address string, here bool) {
-	return a.gateways.replicas.LeaderOf(stream)
+	return a.np.replicas.LeaderOf(stream)
 }
 
 // Spread implements nats.Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
-func (a natsNode) Spread(ctx context.Context) { a.gateways.engine.Spread(ctx) }
+func (a natsNode) Spread(ctx context.Context) { a.np.engine.Spread(ctx) }
 
 // Others implements nats.Node.
 func (a natsNode) Others() (all []uint64) {
-	for id := range a.gateways.Catalog.State().Nodes {
-		if id != a.gateways.Identity.Node {
+	for id := range a.np.Catalog.State().Nodes {
+		if id != a.np.Identity.Node {
 			all = append(all, id)
 		}
 	}
@@ -37,16 +37,16 @@ func (a natsNode) Others() (all []uint64) {
 
 // Route implements nats.Node.
 func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
-	gw := a.gateways
-	m := gw.Catalog.State().Nodes[node]
-	if m == nil || !gw.peers.IsUp(m.Server()) { // Raft finds out when the node is back
+	np := a.np
+	m := np.Catalog.State().Nodes[node]
+	if m == nil || !np.peers.IsUp(m.Server()) { // Raft finds out when the node is back
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
-	address := gw.peers.AddressOfServer(m.Server())
-	if err := gw.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
+	address := np.peers.AddressOfServer(m.Server())
+	if err := np.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
 		return nil, err
 	}
-	c, theirs, err := gw.peers.Reach(ctx, address, peer.ForNATSRoute)
+	c, theirs, err := np.peers.Reach(ctx, address, peer.ForNATSRoute)
 	if err == nil && theirs.Node != node {
 		_ = c.Close()
 		return nil, fmt.Errorf("node %d answers at %s, which was the address of node %d", theirs.Node, address, node)
@@ -55,40 +55,40 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 }
 
 // natsRoute serves a route that another node has dialled.
-func (gw *Gateways) natsRoute(c net.Conn, theirs *peer.Claim) {
-	if p := gw.natsReady.Load(); p != nil {
+func (np *Port) natsRoute(c net.Conn, theirs *peer.Claim) {
+	if p := np.natsReady.Load(); p != nil {
 		p.server.ServeRoute(c, theirs.Node)
 	}
 }
 
 // LinkLost is called when the link to the node at an address has broken. It does not block.
-func (gw *Gateways) LinkLost(address string) {
-	if p := gw.natsReady.Load(); p != nil {
+func (np *Port) LinkLost(address string) {
+	if p := np.natsReady.Load(); p != nil {
 		p.done.Go(func() { p.server.Lost(address) })
 	}
 }
 
 // Dial implements nats.Node.
 func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error) {
-	gw := a.gateways
-	if !gw.Clustered {
+	np := a.np
+	if !np.Clustered {
 		return nil, errors.New("this node is alone")
 	}
-	if err := gw.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
+	if err := np.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
 		return nil, err
 	}
-	c := gw.peers.Claim(peer.ForNATS)
+	c := np.peers.Claim(peer.ForNATS)
 	c.Client = &id
-	conn, _, err := gw.peers.ReachAs(ctx, address, c)
+	conn, _, err := np.peers.ReachAs(ctx, address, c)
 	if we, ok := errors.AsType[*wire.Error](err); ok && we.Code == wire.CodeNotLeader {
-		gw.replicas.Avoid(address)
+		np.replicas.Avoid(address)
 	}
 	return conn, err
 }
 
 // natsClient serves a client of another node.
-func (gw *Gateways) natsClient(c net.Conn, theirs *peer.Claim) {
-	if p := gw.natsReady.Load(); p != nil && theirs.Client != nil {
+func (np *Port) natsClient(c net.Conn, theirs *peer.Claim) {
+	if p := np.natsReady.Load(); p != nil && theirs.Client != nil {
 		p.server.ServeInside(c, *theirs.Client)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build sim || faults
 
-package gateway_test
+package natsport_test
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package gateway_test
+package natsport_test
 
 import (
 	"bufio"
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/gateway"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -114,10 +114,10 @@ func TestNATSNodesAreAnnounced(t *testing.T) {
 	c.Expect("PONG")
 	hidden := StartNode(t, t.TempDir(), ServeNATS, InCluster(first), func(c *env.Config) { c.NATSAdvertise = env.NotAdvertised })
 	third := StartNode(t, t.TempDir(), ServeNATS, InCluster(first))
-	if g := nextGreeting(c); g.Cluster == "" || g.Leaving || !slices.Equal(g.Addresses, []string{third.Gateways.NATSAddr().String(), "one.test:4222"}) {
+	if g := nextGreeting(c); g.Cluster == "" || g.Leaving || !slices.Equal(g.Addresses, []string{third.NATS.Addr().String(), "one.test:4222"}) {
 		t.Errorf("after two nodes have joined, the client is told %+v", g)
 	}
-	socket, err := net.Dial("tcp", hidden.Gateways.NATSAddr().String())
+	socket, err := net.Dial("tcp", hidden.NATS.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func TestNATSNodesAreAnnounced(t *testing.T) {
 }
 
 func TestNATSAdvertisedAddress(t *testing.T) {
-	if got := gateway.NATSAdvertised("", &net.TCPAddr{IP: net.IPv4zero, Port: 4222}, "node-1.test:7420"); got != "node-1.test:4222" {
+	if got := natsport.NATSAdvertised("", &net.TCPAddr{IP: net.IPv4zero, Port: 4222}, "node-1.test:7420"); got != "node-1.test:4222" {
 		t.Errorf("a node that listens at 0.0.0.0 announces %q", got)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build sim || faults
 
-package gateway_test
+package natsport_test
 
 import (
 	"fmt"
@@ -184,10 +184,10 @@ func TestNATSConsumersWithOldNode(t *testing.T) {
 	}
 
 	Announce(t, nodes, 0)
-	leader.Gateways.ConsumerChanged(st.ID, "orders.billing")
+	leader.NATS.ConsumerChanged(st.ID, "orders.billing")
 	w.take("billing", "1.2.2")
 	w.make("billing", `"durable_name":"billing","description":"moved"`)
-	leader.Gateways.ConsumerChanged(st.ID, "orders.billing")
+	leader.NATS.ConsumerChanged(st.ID, "orders.billing")
 	if info := w.info("billing"); noted() || info.Config.Description != "moved" || info.Pending != 3 || w.names() != "billing reader" {
 		t.Errorf("after an update, the consumer is %+v", info)
 	}

@@ -1,3 +1,0 @@
-package gateway
-
-var NATSAdvertised = natsAdvertised
