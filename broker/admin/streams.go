@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -43,7 +43,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	if m := st.Mirror; m != nil {
 		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
 	}
-	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
+	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
 	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
 	if st.Restoring {
 		p.RestoreLineage = st.Notes[lineageNote]
@@ -188,7 +188,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	}
 	if in.Restoring || in.Mirror != nil {
 		spec.ID, spec.Former = in.Id, in.FormerSubjects
-		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
+		if spec.Notes, err = jsapi.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
 		notes := make(cluster.Notes)
@@ -205,7 +205,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		if in.Mirror == nil {
 			return nil, badField("jetstream_config", "is only for a mirror")
 		}
-		if err := nats.Adopt(&spec, r.JetstreamConfig); err != nil {
+		if err := jsapi.Adopt(&spec, r.JetstreamConfig); err != nil {
 			return nil, badField("jetstream_config", "%v", err)
 		}
 	}
@@ -515,7 +515,7 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	slices.SortFunc(found, byPlace)
 	partitions, bytes := 0, 0
 	for i, st := range found {
-		bytes += len(st.Name) + len(nats.SavedSettings(st)) + 64
+		bytes += len(st.Name) + len(jsapi.SavedSettings(st)) + 64
 		for _, f := range st.AllSubjects() {
 			bytes += len(f) + 4
 		}

@@ -7,6 +7,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -49,16 +51,16 @@ var (
 func New(node Node, name string, log *zap.Logger) *Server { return nats.New(node, name, log) }
 
 // KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream.
-func KeepsWhenFull(st *cluster.Stream) bool { return nats.KeepsWhenFull(st) }
+func KeepsWhenFull(st *cluster.Stream) bool { return streamrules.RulesOf(st).KeepsWhenFull() }
 
 // DuplicateWindow returns for how long a stream remembers a Nats-Msg-Id.
-func DuplicateWindow(st *cluster.Stream) time.Duration { return nats.DuplicateWindow(st) }
+func DuplicateWindow(st *cluster.Stream) time.Duration { return jsapi.ConfigOf(st).Duplicates }
 
 // SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
-func SavedSettings(st *cluster.Stream) string { return nats.SavedSettings(st) }
+func SavedSettings(st *cluster.Stream) string { return jsapi.SavedSettings(st) }
 
 // RestoredNotes returns the notes of a stream that has the settings which SavedSettings has returned.
-func RestoredNotes(settings string) (cluster.Notes, error) { return nats.RestoredNotes(settings) }
+func RestoredNotes(settings string) (cluster.Notes, error) { return jsapi.RestoredNotes(settings) }
 
 // Adopt gives a new stream the settings of a JetStream configuration in JSON. It refuses what the server refuses.
-func Adopt(spec *cluster.StreamSpec, config string) error { return nats.Adopt(spec, config) }
+func Adopt(spec *cluster.StreamSpec, config string) error { return jsapi.Adopt(spec, config) }

@@ -19,12 +19,12 @@ const brokerParts = module + "/broker/internal/"
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
 	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "consumerauth", "external",
-	"frontend/nats",
+	"natscodec/protocol", "natscodec/jsapi",
 	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
 	"frontend/native",
 	"gateway",
 	"frontend/httpapi",
-	"frontend/natsport",
+	"frontend/nats", "frontend/natsport",
 	"frontend/kafka/coordinator", "frontend/kafka",
 	"manage", "node", "sim", "sim/run", "nodetest", "frontend/conformance",
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -84,7 +85,7 @@ func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer) (halted string, 
 	if c.Could(auth.ChangeAccess, "") {
 		by = nil
 	}
-	creator, err := c.engine.AdoptNATS(st, one, by)
+	creator, err := jsapi.AdoptConsumer(st, one, by)
 	if creator != nil {
 		if invalid := c.engine.guard.Valid(creator, time.Now()); invalid != nil {
 			halted = c.engine.WireError(invalid).Message

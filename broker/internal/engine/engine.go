@@ -3,9 +3,7 @@ package engine
 import (
 	"context"
 	"sync"
-	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
@@ -14,17 +12,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/saved"
 )
 
 // Engine does what clients ask for, whatever protocol they speak.
 type Engine struct {
 	*env.Env
-	// NATSWindow returns for how long the id of a message from a NATS client counts in a stream. The gateway sets it.
-	NATSWindow func(*cluster.Stream) time.Duration
-	// AdoptNATS checks a NATS consumer from a backup; see nats.AdoptConsumer. The gateway sets it.
-	AdoptNATS func(st *cluster.Stream, c *saved.Consumer, by *auth.Identity) (creator *auth.Identity, err error)
 
 	disk      *disk.Disk
 	guard     *access.Guard

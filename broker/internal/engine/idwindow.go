@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,7 +23,7 @@ func (p *Producer) setWindows(batch *Batch) error {
 		return nil
 	}
 	if st != p.windowOf {
-		p.window, p.windowOf = p.engine.NATSWindow(st), st
+		p.window, p.windowOf = jsapi.ConfigOf(st).Duplicates, st
 	}
 	if st.IDWindow > 0 { // all nodes know the format, or the catalog would have refused the setting
 		batch.KeepFor = max(st.IDWindow, p.window)

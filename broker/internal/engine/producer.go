@@ -25,7 +25,7 @@ type Producer struct {
 	part   *replica.Partition
 	gate   gate
 
-	window   time.Duration // Engine.NATSWindow of windowOf
+	window   time.Duration // the duplicate_window of windowOf
 	windowOf *cluster.Stream
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -286,7 +286,7 @@ func refusesForeignSubject(c *cell) {
 }
 
 func refusesRollup(c *cell) {
-	notes, err := nats.RestoredNotes(fmt.Sprintf(`{"name":%q,"allow_rollup_hdrs":true}`, c.name))
+	notes, err := jsapi.RestoredNotes(fmt.Sprintf(`{"name":%q,"allow_rollup_hdrs":true}`, c.name))
 	c.must(nil, err)
 	c.spec.Notes = notes
 	c.rules = c.allow([]auth.Right{auth.RightPublish, auth.RightRead, auth.RightCreate}, c.name, c.filter())

@@ -3,8 +3,8 @@ package nats
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 const ackPrefix = jsapi.AckPrefix

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/importnames"
 )

@@ -13,8 +13,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 )

@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/cluster"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/inbox"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 

@@ -3,7 +3,7 @@ package nats
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // message is a message on its way to subscribers. Nobody keeps its bytes.

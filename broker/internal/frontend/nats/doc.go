@@ -5,12 +5,10 @@
 //	mesh      one route to each other node, over which the nodes exchange subscriptions and messages
 //	link      passes one client's requests about a stream to the node that leads it
 //	tails     give the new records of streams to plain subscribers
-//	stream    a stream that this node leads, and its consumers; package held decides which records it has
+//	stream    a stream that this node leads, and its consumers; package streamrules decides which records it has
 //
-// The packages below internal/ know nothing of the server:
+// The formats are in natscodec/protocol and natscodec/jsapi. The packages below internal/ know nothing of the server:
 //
-//	protocol    operations, headers, subjects, and the frames of routes
-//	jsapi       the settings, requests, answers and errors of JetStream
 //	batches     the messages of atomic batches, until their commit
 //	discovery   the addresses that clients learn
 //	monitor     the page /jsz

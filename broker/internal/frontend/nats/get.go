@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -166,7 +166,7 @@ func (q *call) getDirect() (any, error) {
 	st, err := q.known()
 	var found *record
 	switch {
-	case err == jsapi.ErrNoStream, err == nil && SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect: // as if nobody listened
+	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect: // as if nobody listened
 		q.send(q.reply, protocol.Status("503"), nil)
 		return nil, nil
 	case err != nil:

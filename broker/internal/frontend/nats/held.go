@@ -7,15 +7,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
-
-// KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream. That holds if the stream refuses
-// new records when it is full. It also holds if the stream keeps the newest records of each key: the oldest record may be the value of a key.
-func KeepsWhenFull(st *cluster.Stream) bool { return streamrules.RulesOf(st).KeepsWhenFull() }
 
 // admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
 func (s *stream) admit(m *client.Message) (release func(), err error) {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // news is what a client knows of the cluster.

@@ -12,10 +12,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 )
 
 // About how many bytes the server keeps for what clients ask of it. Package quota decides whether there is room.

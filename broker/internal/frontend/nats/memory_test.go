@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // subscribeLong makes subscriptions with many tokens, and returns how many were refused.

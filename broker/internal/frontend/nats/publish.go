@@ -13,8 +13,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	client "github.com/tidewire/tidewire/client/go"
@@ -29,9 +29,6 @@ type publishing struct {
 	release   func()         // releases publishes
 	batches   batches.Collector
 }
-
-// DuplicateWindow returns for how long the id of a message from a NATS client counts in a stream.
-func DuplicateWindow(st *cluster.Stream) time.Duration { return jsapi.ConfigOf(st).Duplicates }
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // pull is a client that waits for records of a consumer.

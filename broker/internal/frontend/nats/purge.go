@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"

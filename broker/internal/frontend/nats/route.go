@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/filters"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // router knows the subscriptions of this node's clients, and those that other nodes have announced.

@@ -16,9 +16,9 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/publishers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -8,7 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -33,7 +32,6 @@ type Port struct {
 func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port,
 	dialAs func(auth.Identity) client.DialFunc) *Port {
 	np := &Port{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, dialAs: dialAs}
-	en.NATSWindow, en.AdoptNATS = nats.DuplicateWindow, nats.AdoptConsumer
 	ps.Offer(peer.ForNATS, np.natsClient)
 	ps.Offer(peer.ForNATSRoute, np.natsRoute)
 	return np

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	client "github.com/tidewire/tidewire/client/go"
 )
 

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -81,15 +81,7 @@ func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
 		return nil
 	}
 	_, note, _ := strings.Cut(state.Note, " ")
-	return decode(cmp.Or(note, cs.Log.Stream().Notes[external.NotePrefix+name]))
-}
-
-func decode(note string) *jsapi.Kept {
-	k := new(jsapi.Kept)
-	if json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
-		return nil
-	}
-	return k
+	return jsapi.DecodeKept(cmp.Or(note, cs.Log.Stream().Notes[external.NotePrefix+name]))
 }
 
 // all returns the JSON of each consumer.
@@ -137,7 +129,7 @@ func (cs Consumers) fit(c *jsapi.ConsumerConfig) error {
 	all := cs.all()
 	var others []*jsapi.ConsumerConfig
 	for name, note := range all {
-		if other := decode(note); other != nil && name != c.Name {
+		if other := jsapi.DecodeKept(note); other != nil && name != c.Name {
 			others = append(others, other.Config)
 		}
 	}

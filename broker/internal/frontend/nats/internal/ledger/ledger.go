@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"

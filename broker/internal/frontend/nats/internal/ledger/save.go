@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/consumers"
 )

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/importnames"

@@ -3,7 +3,7 @@ package jsapi
 import (
 	"bytes"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // IsRecord reports whether a message has a record, or comes from a client. Acks, statuses and the other answers of JetStream do not. An
