@@ -107,7 +107,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 				got[0].Reject("cannot be read")
 			}
 			Eventually(t, "both dead letters", func() bool { return stateOf(n, jobs.ID, "workers").Floor == 2 })
-			if _, err := (n.Keeper).Erase(ctx, admin.Erase{ID: "e", Stream: dead.ID, Key: []byte("alice")}); err != nil {
+			if _, err := (n.Jobs).Erase(ctx, admin.Erase{ID: "e", Stream: dead.ID, Key: []byte("alice")}); err != nil {
 				t.Fatal(err)
 			}
 			Erased(t, dead.ID, n)

@@ -23,7 +23,7 @@ type Engine struct {
 	peers     *peer.Peers
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
-	keeper    *upkeep.Keeper
+	jobs      *upkeep.Jobs
 	placer    *placement.Placer
 
 	roomMu  sync.Mutex // guards pending
@@ -33,8 +33,8 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
-	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
+	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {

@@ -26,7 +26,7 @@ func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, err
 	if err := c.mayErase(st, e.Subject); err != nil {
 		return nil, err
 	}
-	begun, err := en.keeper.Erase(ctx, e)
+	begun, err := en.jobs.Erase(ctx, e)
 	if !e.Check {
 		c.Acted(auth.EraseRecords, st.Name, eraseDetails(&e, begun), err)
 	}
@@ -60,8 +60,8 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 	return err
 }
 
-// Keeper returns the part that deletes what retention does not keep.
-func (en *Engine) Keeper() *upkeep.Keeper { return en.keeper }
+// Jobs returns the part that deletes what retention does not keep.
+func (en *Engine) Jobs() *upkeep.Jobs { return en.jobs }
 
 // eraseDetails says for the audit log what an erasure concerns. A key is a part of a record, so it says only that there is one.
 func eraseDetails(e *admin.Erase, begun []admin.Erasure) string {
@@ -74,5 +74,5 @@ func eraseDetails(e *admin.Erase, begun []admin.Erasure) string {
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
 func (en *Engine) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
-	return en.keeper.Erasures(ctx, st)
+	return en.jobs.Erasures(ctx, st)
 }

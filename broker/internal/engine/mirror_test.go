@@ -26,7 +26,7 @@ func TestMirrorKeepsTimeAndRetention(t *testing.T) {
 	}
 	p := Connect(t, n)
 	Eventually(t, "retention has deleted the records", func() bool {
-		n.Keeper.Retain(time.Now(), true)
+		n.Jobs.Retain(time.Now(), true)
 		return p.StreamOf("a").Partitions[0].Start == 2
 	})
 }

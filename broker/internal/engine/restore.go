@@ -106,7 +106,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		return 0, err
 	}
 	if st.Mirror != nil && len(r.Runs) == 0 && r.End == 0 && r.Start == 0 {
-		if err := en.keeper.SettleHere(st); err != nil {
+		if err := en.jobs.StoreDropped(st); err != nil {
 			return 0, err
 		}
 		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too

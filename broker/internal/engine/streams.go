@@ -166,7 +166,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		if err := en.consumers.MayCapture(ctx, old, update.Subjects); err != nil {
 			return nil, err
 		}
-		if err := en.keeper.BeforeUpdate(ctx, old, &update, check); err != nil {
+		if err := en.jobs.BeforeUpdate(ctx, old, &update, check); err != nil {
 			return nil, err
 		}
 		if update.Replicas != nil {

@@ -366,7 +366,7 @@ func (m *team) overwrite(spec cluster.StreamSpec) {
 			for _, n := range m.nodes {
 				for _, p := range n.Replicas.Partitions.All() {
 					if err != nil && p.Latest != nil {
-						n.Keeper.PassOver(p) // sooner than the node would
+						n.Jobs.PassOver(p) // sooner than the node would
 					}
 				}
 			}

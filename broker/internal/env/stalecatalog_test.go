@@ -77,7 +77,7 @@ func TestClusterRetainsByNewCatalog(t *testing.T) {
 	if _, err := nodes[0].Catalog.UpdateStream(t.Context(), "s", cluster.StreamUpdate{Retention: &wire.Retention{}}); err != nil {
 		t.Fatal(err)
 	}
-	leader.Keeper.Retain(time.Time{}, false)
+	leader.Jobs.Retain(time.Time{}, false)
 	if start := p.Raft.LogStart(); start != 0 {
 		t.Errorf("records below %d are deleted, although the stream keeps all", start)
 	}

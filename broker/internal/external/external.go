@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Keeper stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
-type Keeper interface {
+// ConsumerStore stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
+type ConsumerStore interface {
 	Claim(name string) (release func())
 	Kept(name string) (k Kept, ok bool)
 	Notes() map[string]string

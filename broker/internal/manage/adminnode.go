@@ -23,7 +23,7 @@ func (mg *Manager) adminConfig() admin.Config {
 	node := &adminNode{manager: mg, began: time.Now()}
 	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
 		Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: node,
-		Removals: mg.engine.Keeper().Removals, ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Outlook: mg.outlook, MayRead: mg.mayRead, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog,
+		Removals: mg.engine.Jobs().Removals, ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Outlook: mg.outlook, MayRead: mg.mayRead, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog,
 		Backups: &backupService{node: node}, SetAutopilot: mg.placer.SetAutopilot}
 }
 

@@ -108,7 +108,7 @@ func TestClusterFollowersAreQuiet(t *testing.T) {
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1}})
 	for _, n := range nodes {
 		ReplicaOn(t, n, st)
-		n.Keeper.Retain(time.Time{}, false)
+		n.Jobs.Retain(time.Time{}, false)
 	}
 	if all := said.FilterMessage("retention").All(); len(all) > 0 {
 		t.Errorf("%d warnings, the first: %v", len(all), all[0].ContextMap())

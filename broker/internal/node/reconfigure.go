@@ -83,6 +83,6 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 	n.Disk.Hot.SetLimit(next.HotMemory)
 	n.Replicas.MoveRate.SetRate(next.MoveRate)
 	n.Guard.RefreshCerts()
-	env.Signal(n.Keeper.Reconfigured)
+	env.Signal(n.Jobs.Reconfigured)
 	return changed, restart, nil
 }

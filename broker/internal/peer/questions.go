@@ -17,35 +17,35 @@ type Question uint8
 
 // The questions, with what each sends and what it gets. Numbers are never used again.
 const (
-	askSuspects  Question = 1  // a server's name, not as JSON; 1 if this node has lost it too, else 0
-	AskReplicas  Question = 2  // groups; the states of their replicas
-	AskStatus    Question = 3  // what to include; the status of the node
-	AskTransfer  Question = 4  // a group and its next leader; nothing
-	AskClock     Question = 5  // nothing; the node's clock, Unix ms
-	AskUpdate    Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
-	AskReadable  Question = 7  // a group and a range of offsets; the first one that the replica can read
-	AskPublish   Question = 8  // a batch; nothing, when it is stored
-	AskConsumers Question = 9  // a name, or a change; the consumers in the partitions that the node leads
-	AskOffsets   Question = 10 // a consumer, partitions, and what to do there; its offset in each
-	AskErase     Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads
-	AskErased    Question = 16 // a group; how far its replica is with the erasures
-	AskSees      Question = 17 // a chunk; why the store of the node lacks its object, or ""
-	AskChunks    Question = 18 // a group; its chunks in the object store
-	AskDeletions Question = 19 // a partition; its log start and its erasures, from the leader
-	AskRedrive   Question = 20 // admin.Redrive; what the node has published again
-	AskRestore   Question = 25 // admin.Restore; where the partition ends
-	AskSettle    Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
-	AskPulse     Question = 30 // nothing; the node's figures for the console
-	AskPastPulse Question = 31 // nothing; the node's earlier figures for the console
-	AskPastSums  Question = 32 // console.Series; the node's earlier shares of it
-	AskReached   Question = 35 // nothing; the servers that the node reaches
-	askStamp     Question = 36 // stampNews; nothing
-	askDiskLost  Question = 37 // a node that is about to be replaced; nothing
-	AskVerified  Question = 38 // a group and a move; whether the replica has checked and repaired its log
-	AskClients   Question = 45 // roster.Query; roster.Answer
-	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
-	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made
-	AskCandidate Question = 65 // a group; replica.Candidate
+	askSuspects     Question = 1  // a server's name, not as JSON; 1 if this node has lost it too, else 0
+	AskReplicas     Question = 2  // groups; the states of their replicas
+	AskStatus       Question = 3  // what to include; the status of the node
+	AskTransfer     Question = 4  // a group and its next leader; nothing
+	AskClock        Question = 5  // nothing; the node's clock, Unix ms
+	AskUpdate       Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
+	AskReadable     Question = 7  // a group and a range of offsets; the first one that the replica can read
+	AskPublish      Question = 8  // a batch; nothing, when it is stored
+	AskConsumers    Question = 9  // a name, or a change; the consumers in the partitions that the node leads
+	AskOffsets      Question = 10 // a consumer, partitions, and what to do there; its offset in each
+	AskErase        Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads
+	AskErased       Question = 16 // a group; how far its replica is with the erasures
+	AskSees         Question = 17 // a chunk; why the store of the node lacks its object, or ""
+	AskChunks       Question = 18 // a group; its chunks in the object store
+	AskDeletions    Question = 19 // a partition; its log start and its erasures, from the leader
+	AskRedrive      Question = 20 // admin.Redrive; what the node has published again
+	AskRestore      Question = 25 // admin.Restore; where the partition ends
+	AskStoreDropped Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
+	AskPulse        Question = 30 // nothing; the node's figures for the console
+	AskPastPulse    Question = 31 // nothing; the node's earlier figures for the console
+	AskPastSums     Question = 32 // console.Series; the node's earlier shares of it
+	AskReached      Question = 35 // nothing; the servers that the node reaches
+	askStamp        Question = 36 // stampNews; nothing
+	askDiskLost     Question = 37 // a node that is about to be replaced; nothing
+	AskVerified     Question = 38 // a group and a move; whether the replica has checked and repaired its log
+	AskClients      Question = 45 // roster.Query; roster.Answer
+	AskUsage        Question = 50 // a quota, or all; what their clients use at the node
+	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made
+	AskCandidate    Question = 65 // a group; replica.Candidate
 )
 
 // The questions for backups.

@@ -47,7 +47,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 	}
 	week := func() {
 		for _, n := range nodes {
-			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+			n.Jobs.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 		}
 	}
 	Harm(t, nodes[0], parts[0], value(3))
@@ -104,7 +104,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 		return err == nil && done.Segments == 0 && len(all) > 0 && all[0].Compacted && all[0].End > 200
 	})
 	Harm(t, n, p, "key-123")
-	n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+	n.Jobs.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 	Eventually(t, "the segment is good again", func() bool {
 		damage, err := p.Raft.Log().Verify()
 		return err == nil && len(damage) == 0 && n.Manager.NoteDamage() == ""
@@ -126,14 +126,14 @@ func TestClusterRepairsErased(t *testing.T) {
 			leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
 			var d Diary
 			d.Publish(Connect(t, leader), st, 25)
-			if _, err := (leader.Keeper).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {
+			if _, err := (leader.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {
 				t.Fatal(err)
 			}
 			Erased(t, st.ID, nodes...)
 			n := nodes[2]
 			p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 			Harm(t, n, p, "14 diary")
-			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+			n.Jobs.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 			Eventually(t, "the segment is good again", func() bool {
 				damage, err := p.Raft.Log().Verify()
 				return err == nil && len(damage) == 0 && n.Manager.NoteDamage() == ""
@@ -160,7 +160,7 @@ func TestScrubTurns(t *testing.T) {
 	Harm(t, n, part, "orders")
 	from := time.Now()
 	for range 14 {
-		n.Keeper.ScrubFrom(from, upkeep.ScrubPeriod/14)
+		n.Jobs.ScrubFrom(from, upkeep.ScrubPeriod/14)
 		from = from.Add(upkeep.ScrubPeriod / 14)
 	}
 	Expect(t, n, Figures{"tidewire_damaged_ranges_total{by=check}": 1})

@@ -116,7 +116,7 @@ func TestErasureRestoresNoReplacedValue(t *testing.T) {
 				t.Error("the record without a key waits for the follower")
 			}
 			if name == "down" {
-				left, _ := leader.node().Keeper.Erasures(w.ctx, leader.replicaOfA().Stream())
+				left, _ := leader.node().Jobs.Erasures(w.ctx, leader.replicaOfA().Stream())
 				for _, r := range left[0].Replicas {
 					if r.Reachable && r.Reason == "" {
 						t.Errorf("node %d does not say why it waits", r.Node)

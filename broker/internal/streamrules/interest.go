@@ -100,7 +100,7 @@ func (s *Stream) ConsumersChange() error {
 	if err := s.reviewInterest(); err != nil {
 		return err
 	}
-	return s.Settle()
+	return s.StoreDropped()
 }
 
 // Acknowledged calls save, which stores that a consumer has finished records. If they go then, it removes them first: after a crash between

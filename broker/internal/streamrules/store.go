@@ -69,8 +69,8 @@ func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 	return err
 }
 
-// Settle stores all that the rules have dropped. The leader calls it before the rules or the consumers change, and before records are erased.
-func (s *Stream) Settle() error {
+// StoreDropped stores all that the rules have dropped. The leader calls it before the rules or the consumers change, and before records are erased.
+func (s *Stream) StoreDropped() error {
 	if !s.Stores() {
 		return nil
 	}

@@ -6,11 +6,11 @@ import (
 )
 
 // MarkAges lets records age in partitions whose time is ahead of the clock, until the node stops.
-func (kp *Keeper) MarkAges() {
-	allowed := func() bool { return kp.AllRead(cluster.FormatAges) == nil }
-	for range kp.Every(raft.AgeInterval) {
-		now := kp.disk.ClusterTime.Cap(kp.Config().Clock())
-		for _, p := range kp.replicas.Partitions.All() {
+func (jb *Jobs) MarkAges() {
+	allowed := func() bool { return jb.AllRead(cluster.FormatAges) == nil }
+	for range jb.Every(raft.AgeInterval) {
+		now := jb.disk.ClusterTime.Cap(jb.Config().Clock())
+		for _, p := range jb.replicas.Partitions.All() {
 			p.Raft.MarkAge(now, allowed)
 		}
 	}

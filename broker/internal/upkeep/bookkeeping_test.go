@@ -54,12 +54,12 @@ func TestBookkeepingIsBoundedAndDeletesNoRecord(t *testing.T) {
 				p := ReplicaOn(t, n, st)
 				Eventually(t, "the log shrinks", func() bool {
 					if p.Latest != nil {
-						n.Keeper.PassOver(p)
+						n.Jobs.PassOver(p)
 					}
 					b := p.Raft.Log().Bounds()
 					return p.Confirm(t.Context()) == nil && b.End == 3 && b.Bytes < 200<<10 && b.Segments <= 10
 				})
-				n.Keeper.Retain(time.Time{}, false)
+				n.Jobs.Retain(time.Time{}, false)
 				if got := FetchAll(t, n, st); !slices.Equal(got, want) {
 					t.Errorf("node %d has %q", n.Identity.Node, got)
 				}

@@ -16,8 +16,8 @@ type closedLogs struct {
 }
 
 // erase returns nil if no closed log of this node has bytes of other logs.
-func (c *closedLogs) erase(kp *Keeper) error {
-	state := kp.Catalog.State()
+func (c *closedLogs) erase(jb *Jobs) error {
+	state := jb.Catalog.State()
 	if c.clean == nil {
 		c.clean = make(map[uint64]int64)
 	}
@@ -26,10 +26,10 @@ func (c *closedLogs) erase(kp *Keeper) error {
 	})
 	for _, streams := range []map[uint64]*cluster.Stream{state.Streams, state.Purged} {
 		for id, st := range streams {
-			if _, clean := c.clean[id]; clean || !kp.replicas.HasData(st) {
+			if _, clean := c.clean[id]; clean || !jb.replicas.HasData(st) {
 				continue
 			}
-			if err := kp.eraseClosed(st, state.Purged[id] != nil); err != nil {
+			if err := jb.eraseClosed(st, state.Purged[id] != nil); err != nil {
 				return fmt.Errorf("the files of stream %s (number %d) may hold erased bytes: %w", st.Name, id, err)
 			}
 			if st.Deleted != 0 {
@@ -41,13 +41,13 @@ func (c *closedLogs) erase(kp *Keeper) error {
 }
 
 // eraseClosed looks after the replicas of a stream that is deleted, and those that have moved away.
-func (kp *Keeper) eraseClosed(st *cluster.Stream, purged bool) error {
+func (jb *Jobs) eraseClosed(st *cluster.Stream, purged bool) error {
 	for i := range st.Partitions {
 		at := &st.Partitions[i]
-		if st.Deleted == 0 && !purged && !kp.replicas.Leaves(at) {
+		if st.Deleted == 0 && !purged && !jb.replicas.Leaves(at) {
 			continue
 		}
-		if err := kp.eraseClosedLog(st.ID, at.Group, purged || kp.replicas.Leaves(at)); err != nil {
+		if err := jb.eraseClosedLog(st.ID, at.Group, purged || jb.replicas.Leaves(at)); err != nil {
 			return err
 		}
 	}
@@ -55,19 +55,19 @@ func (kp *Keeper) eraseClosed(st *cluster.Stream, purged bool) error {
 }
 
 // eraseClosedLog looks after one replica. If that goes anyway, the erasure waits until it is gone.
-func (kp *Keeper) eraseClosedLog(stream, group uint64, goes bool) error {
-	unlock, err := kp.replicas.Partitions.Lock(kp.Ctx, stream)
+func (jb *Jobs) eraseClosedLog(stream, group uint64, goes bool) error {
+	unlock, err := jb.replicas.Partitions.Lock(jb.Ctx, stream)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	switch dir := disk.PartitionDir(group); {
-	case !kp.disk.Data.Exists(dir):
+	case !jb.disk.Data.Exists(dir):
 		return nil
-	case goes || kp.replicas.Partitions.Group(group) != nil:
+	case goes || jb.replicas.Partitions.Group(group) != nil:
 		return fmt.Errorf("the node has yet to close or remove %s", dir)
 	default:
-		err := storage.EraseClosed(storage.Config{FS: kp.disk.LogFiles, Dir: dir, Cluster: kp.Identity.Cluster, Partition: group, SegmentBytes: kp.Config().SegmentBytes})
+		err := storage.EraseClosed(storage.Config{FS: jb.disk.LogFiles, Dir: dir, Cluster: jb.Identity.Cluster, Partition: group, SegmentBytes: jb.Config().SegmentBytes})
 		if err != nil {
 			return fmt.Errorf("%w: purge or undelete that stream", err)
 		}

@@ -15,35 +15,35 @@ import (
 const passInterval = 5 * time.Second
 
 // KeepLatest removes older records from streams that keep only the newest of each key, and expired records from all streams, until the node stops.
-func (kp *Keeper) KeepLatest() {
-	kp.LowerPriority()
-	for range kp.Every(passInterval) {
-		for _, p := range kp.replicas.Partitions.All() {
-			if now := kp.disk.Trusted.Load(); now != nil && kp.Ctx.Err() == nil {
-				kp.replicas.ExpireRecords(p, *now)
+func (jb *Jobs) KeepLatest() {
+	jb.LowerPriority()
+	for range jb.Every(passInterval) {
+		for _, p := range jb.replicas.Partitions.All() {
+			if now := jb.disk.Trusted.Load(); now != nil && jb.Ctx.Err() == nil {
+				jb.replicas.ExpireRecords(p, *now)
 			}
-			if p.Latest != nil && kp.Ctx.Err() == nil {
-				kp.PassOver(p)
+			if p.Latest != nil && jb.Ctx.Err() == nil {
+				jb.PassOver(p)
 			}
 		}
 	}
 }
 
 // PassOver looks at one partition.
-func (kp *Keeper) PassOver(p *replica.Partition) {
-	if !kp.disk.MayDelete() || !kp.disk.Space.RoomToRewrite(leastSettled) { // the pass checks the room for each segment
+func (jb *Jobs) PassOver(p *replica.Partition) {
+	if !jb.disk.MayDelete() || !jb.disk.Space.RoomToRewrite(leastSettled) { // the pass checks the room for each segment
 		return
 	}
 	var done latest.Result
-	err := kp.settleBeyondLimits(p)
+	err := jb.sealBeyondLimits(p)
 	if err == nil {
 		done, err = p.Latest.Pass()
 	}
-	log := kp.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+	log := jb.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	if done.Segments > 0 {
 		log.Debug("removed records that are not among the newest of their key", zap.Uint64("records", done.Removed), zap.Int64("bytes", done.Bytes))
 	}
-	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
+	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
 		log.Warn("records that are not among the newest of their key could not be removed", zap.Error(err))
 	}
 }
@@ -51,9 +51,9 @@ func (kp *Keeper) PassOver(p *replica.Partition) {
 // leastSettled is how many bytes of new records are worth sealing a segment for.
 const leastSettled = 1 << 20
 
-// settleBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
+// sealBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
 // segments alone, which may have hundreds of MiB. If these exceed a limit, or their share of a quota, the next pass removes the replaced records from them too.
-func (kp *Keeper) settleBeyondLimits(p *replica.Partition) error {
+func (jb *Jobs) sealBeyondLimits(p *replica.Partition) error {
 	limit, b := p.Stream().Retention, p.Raft.Log().Bounds()
 	for _, s := range p.Raft.Log().Settled() {
 		b.Bytes -= s.Bytes
@@ -62,7 +62,7 @@ func (kp *Keeper) settleBeyondLimits(p *replica.Partition) error {
 	if share := p.Raft.Log().SegmentLimit(); share > 0 && b.Bytes > share {
 		beyond = true
 	}
-	if !beyond || b.Bytes < min(leastSettled, kp.Config().SegmentBytes) {
+	if !beyond || b.Bytes < min(leastSettled, jb.Config().SegmentBytes) {
 		return nil
 	}
 	_, err := p.Raft.SettleBelow(p.Raft.HighWatermark(), true) // if it has to wait, the next pass tries again

@@ -36,19 +36,19 @@ type eraseAnswer struct {
 }
 
 // eraseHere answers for the partitions that this node leads.
-func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
+func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
 	if r.Sum {
-		p, err := kp.replicas.FindLed(r.Stream, 0)
+		p, err := jb.replicas.FindLed(r.Stream, 0)
 		if err != nil {
 			return a, err
 		}
 		if a.Removals = p.Erasures.Removals(); a.Removals != 0 {
-			kp.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup reads there
+			jb.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup reads there
 		}
 		return a, nil
 	}
 	var parts []*replica.Partition
-	for key, p := range kp.replicas.Partitions.All() {
+	for key, p := range jb.replicas.Partitions.All() {
 		if key.Stream == r.Stream && !p.Gone.Load() && p.Raft.IsLeader() && (r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number) {
 			parts = append(parts, p)
 		}
@@ -58,14 +58,14 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 		var asked sync.WaitGroup
 		for i, p := range parts {
 			a.Led = append(a.Led, p.Number)
-			asked.Go(func() { found[i] = kp.unfinished(ctx, p) })
+			asked.Go(func() { found[i] = jb.unfinished(ctx, p) })
 		}
 		asked.Wait()
 		a.Erasures = slices.Concat(found...)
 		return a, nil
 	}
 	for _, p := range parts {
-		one, err := kp.eraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
+		one, err := jb.eraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
 		if err != nil {
 			return a, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
 		}
@@ -73,7 +73,7 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 		a.Erasures = append(a.Erasures, one)
 	}
 	if !r.Begin.Check {
-		kp.replicas.AwaitFollowers(ctx, parts) // they serve readers too
+		jb.replicas.AwaitFollowers(ctx, parts) // they serve readers too
 	}
 	return a, nil
 }
@@ -82,9 +82,9 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 const unwatched = "unwatched-"
 
 // eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
-func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
+func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
 	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
-	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
+	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
 	} else if st != nil && st.Sealed {
 		return out, st.SealedError("loses no records")
@@ -100,12 +100,12 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 	case r.Check:
 		return out, nil
 	}
-	if err := kp.AllRead(cluster.FormatErasures); err != nil {
+	if err := jb.AllRead(cluster.FormatErasures); err != nil {
 		return out, err
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
 	if !whole {
-		if err := kp.SettleHere(p.Stream()); err != nil {
+		if err := jb.StoreDropped(p.Stream()); err != nil {
 			return out, err
 		}
 	}
@@ -132,8 +132,8 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 		}
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
-	e.Began = kp.Config().Clock().UnixMilli()
-	if kp.AllRead(cluster.FormatBackups) == nil {
+	e.Began = jb.Config().Clock().UnixMilli()
+	if jb.AllRead(cluster.FormatBackups) == nil {
 		return out, p.Raft.ControlToFree(erase.BeginCounted(&e))
 	}
 	return out, p.Raft.ControlToFree(erase.Begin(&e))
@@ -175,12 +175,12 @@ func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most
 }
 
 // unfinished returns the erasures of a partition that this node leads, with the replicas that may still have the records.
-func (kp *Keeper) unfinished(ctx context.Context, p *replica.Partition) (out []admin.Erasure) {
+func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []admin.Erasure) {
 	all := p.Erasures.All()
 	if len(all) == 0 {
 		return nil
 	}
-	replicas := kp.erasuresOfAll(ctx, p)
+	replicas := jb.erasuresOfAll(ctx, p)
 	stuck := false
 	for _, r := range replicas {
 		stuck = stuck || r == nil || r.Why != ""
@@ -190,12 +190,12 @@ func (kp *Keeper) unfinished(ctx context.Context, p *replica.Partition) (out []a
 		for server, r := range replicas {
 			switch {
 			case r == nil:
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server)})
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server)})
 			case stuck && slices.Contains(r.Waiting, e.ID): // without a reason, clients would wait for ever
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server), Reachable: true,
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server), Reachable: true,
 					Reason: "it erases records with keys when all replicas have caught up"})
 			case !slices.Contains(r.Clean, e.ID):
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
 			}
 		}
 		slices.SortFunc(one.Replicas, func(a, b admin.ErasingReplica) int { return int(a.Node) - int(b.Node) })
@@ -206,8 +206,8 @@ func (kp *Keeper) unfinished(ctx context.Context, p *replica.Partition) (out []a
 
 // everywhere asks all nodes, each for the partitions that it leads. The error says what went wrong on some; the answers of the others are
 // valid.
-func (kp *Keeper) everywhere(ctx context.Context, request eraseRequest) (all eraseAnswer, err error) {
-	for r := range peer.AskAll[eraseAnswer](ctx, kp.peers, kp.peers.Everyone(kp.Catalog.State()), peer.AskErase, request) {
+func (jb *Jobs) everywhere(ctx context.Context, request eraseRequest) (all eraseAnswer, err error) {
+	for r := range peer.AskAll[eraseAnswer](ctx, jb.peers, jb.peers.Everyone(jb.Catalog.State()), peer.AskErase, request) {
 		all.Led, all.Erasures = append(all.Led, r.Reply.Led...), append(all.Erasures, r.Reply.Erasures...)
 		if r.Err == nil && r.Reply.Refused != nil {
 			r.Err = r.Reply.Refused
@@ -220,27 +220,27 @@ func (kp *Keeper) everywhere(ctx context.Context, request eraseRequest) (all era
 }
 
 // Erase does the work of engine.Caller.Erase.
-func (kp *Keeper) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+func (jb *Jobs) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
 	if e.ID == "" {
 		e.ID = unwatched + rand.Text()
 	}
 	request := eraseRequest{Stream: e.Stream, Begin: &e}
 	if e.Partition != nil { // if this node leads it, no other node has to answer
-		if here, err := kp.eraseHere(ctx, request); err != nil || len(here.Led) > 0 {
+		if here, err := jb.eraseHere(ctx, request); err != nil || len(here.Led) > 0 {
 			return here.Erasures, err
 		}
 	}
-	all, err := kp.everywhere(ctx, request)
+	all, err := jb.everywhere(ctx, request)
 	return all.Erasures, err
 }
 
 // Removals returns erase.State.Removals of a stream, as its leader knows it.
-func (kp *Keeper) Removals(ctx context.Context, st *cluster.Stream) (uint64, error) {
-	if kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error) {
+	if jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return 0, nil
 	}
 	var a eraseAnswer
-	err := kp.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Sum: true}, &a)
+	err := jb.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Sum: true}, &a)
 	if err == nil && a.Refused != nil {
 		err = a.Refused
 	}
@@ -248,10 +248,10 @@ func (kp *Keeper) Removals(ctx context.Context, st *cluster.Stream) (uint64, err
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
-func (kp *Keeper) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
+func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
 	defer cancel()
-	all, _ := kp.everywhere(ctx, eraseRequest{Stream: st.ID})
+	all, _ := jb.everywhere(ctx, eraseRequest{Stream: st.ID})
 	for i := range st.Partitions {
 		if !slices.Contains(all.Led, uint32(i)) {
 			unknown = append(unknown, uint32(i))

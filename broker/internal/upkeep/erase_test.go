@@ -45,7 +45,7 @@ func TestErasure(t *testing.T) {
 			away := (at + 1) % 3
 			StopNode(t, nodes[away])
 			d.Publish(Connect(t, nodes[at]), st, 25)
-			begun, why := (nodes[at].Keeper).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"})
+			begun, why := (nodes[at].Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"})
 			if len(begun) != 1 || begun[0].Below != 500 { // why says that a node is down
 				t.Fatalf("%+v, %v", begun, why)
 			}
@@ -87,7 +87,7 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 	beyond := wire.Start{From: wire.FromOffset, Value: 999}
 	for _, n := range nodes {
 		Eventually(t, "the refusal", func() bool { // there may be no leader yet
-			_, err := (n.Keeper).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Before: &beyond})
+			_, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Before: &beyond})
 			return errors.Is(err, &wire.Error{Code: wire.CodeOffsetRange})
 		})
 	}
@@ -102,7 +102,7 @@ func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 	leader := LeaderOf(t, nodes, created)
 	e := admin.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
 	refused := "node 2.1"
-	if begun, err := (leader.Keeper).Erase(t.Context(), e); len(begun) > 0 || err == nil || !strings.Contains(err.Error(), refused) {
+	if begun, err := (leader.Jobs).Erase(t.Context(), e); len(begun) > 0 || err == nil || !strings.Contains(err.Error(), refused) {
 		t.Errorf("%+v, %v", begun, err)
 	}
 	c, err := client.Connect(t.Context(), leader.Addr().String())
@@ -115,7 +115,7 @@ func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 		t.Errorf("a record with a time to live: %v", err)
 	}
 	Announce(t, nodes, 0)
-	if _, err := (leader.Keeper).Erase(t.Context(), e); err != nil {
+	if _, err := (leader.Jobs).Erase(t.Context(), e); err != nil {
 		t.Error(err)
 	}
 	if _, err := c.Publish(t.Context(), m); err != nil {
@@ -145,7 +145,7 @@ func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
 	slices.Sort(target)
 	AwaitPlace(t, others, st, target...)
 
-	erasures := others[0].Keeper
+	erasures := others[0].Jobs
 	Eventually(t, "the erasure begins", func() bool {
 		begun, _ := erasures.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")})
 		return len(begun) == 1
@@ -186,7 +186,7 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	}
 
 	n = StartNode(t, dir)
-	if begun, err := (n.Keeper).Erase(t.Context(), admin.Erase{ID: "e", Stream: users.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: users.ID, Key: []byte("alice")}); len(begun) != 1 {
 		t.Fatal(err)
 	}
 	Erased(t, users.ID, n)

@@ -44,7 +44,7 @@ func (c *diaryCluster) publish() {
 
 func (c *diaryCluster) eraseAlice() {
 	c.t.Helper()
-	if begun, err := c.leader.Keeper.Erase(c.t.Context(), admin.Erase{ID: "e", Stream: c.st.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := c.leader.Jobs.Erase(c.t.Context(), admin.Erase{ID: "e", Stream: c.st.ID, Key: []byte("alice")}); len(begun) != 1 {
 		c.t.Fatalf("%+v, %v", begun, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestErasureBySubjectFreesAFullFollowerOfACompactedStream(t *testing.T) {
 	FetchAll(t, full, st)
 	FillDisk(t, full)
 	Publish(t, leader, st, Message{Subject: "users", Key: "bob", Value: "missed"})
-	if begun, err := leader.Keeper.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users"}); len(begun) != 1 {
+	if begun, err := leader.Jobs.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users"}); len(begun) != 1 {
 		t.Fatalf("%+v, %v", begun, err)
 	}
 	Eventually(t, "the full follower erases", func() bool { return len(filesWith(t, full.Disk.Data.Dir, Secret)) == 0 })
@@ -132,7 +132,7 @@ func TestErasureEndsInAnEmptyPartition(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users"})
-	keeper := LeaderOf(t, nodes, st).Keeper
+	keeper := LeaderOf(t, nodes, st).Jobs
 	for _, e := range []admin.Erase{{ID: "key", Stream: st.ID, Key: []byte("alice")}, {ID: "all", Stream: st.ID}} {
 		if begun, err := keeper.Erase(t.Context(), e); len(begun) != 1 {
 			t.Fatalf("%+v, %v", begun, err)
@@ -154,7 +154,7 @@ func TestAgeLimitFreesTheSegmentOfAFollower(t *testing.T) {
 	Publish(t, leader, st, Message{Subject: "users", Value: strings.Repeat("x", 10_000)})
 	FetchAll(t, follower, st)
 	Eventually(t, "the follower seals its segment", func() bool {
-		follower.Keeper.Retain(time.Now().Add(2*time.Hour), true)
+		follower.Jobs.Retain(time.Now().Add(2*time.Hour), true)
 		return ReplicaOn(t, follower, st).Raft.Log().Bounds().Seals == 1
 	})
 	Publish(t, leader, st, Message{Subject: "users", Value: "new"})
@@ -173,7 +173,7 @@ func TestCompactionFreesAFullDisk(t *testing.T) {
 	}
 	p := ReplicaOn(t, n, st)
 	Eventually(t, "only the newest record is left", func() bool {
-		n.Keeper.PassOver(p)
+		n.Jobs.PassOver(p)
 		return p.Bytes() < 40_000
 	})
 }

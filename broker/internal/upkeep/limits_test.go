@@ -25,9 +25,9 @@ func TestLimitsKeepNewestValues(t *testing.T) {
 			Publish(t, n, n.Catalog.State().Streams[st.ID], Message{Subject: "users", Key: "quiet", Value: "keep me"})
 			p.Put(st, 0, 1500, 7)
 			part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-			n.Keeper.Retain(time.Time{}, false)
+			n.Jobs.Retain(time.Time{}, false)
 			Eventually(t, "the replaced records go", func() bool {
-				n.Keeper.PassOver(part)
+				n.Jobs.PassOver(part)
 				return part.Raft.Log().Bounds().Bytes < 140<<10
 			})
 			if got := p.Latest(st.ID, "quiet", 1); len(got) != 1 || got[0] != "keep me" {
@@ -72,7 +72,7 @@ func (s limited) put(key string, size, want int) {
 // has applies retention, and checks that the keys have a message.
 func (s limited) has(keys ...string) {
 	s.T.Helper()
-	s.node.Keeper.Retain(time.Time{}, false)
+	s.node.Jobs.Retain(time.Time{}, false)
 	for _, key := range keys {
 		var answer NatsError
 		if s.Ask("$JS.API.STREAM.MSG.GET.s", `{"last_by_subj":"s.`+key+`"}`, &answer); answer.Error.Number != 0 {
@@ -90,7 +90,7 @@ func TestFullBucketRefuses(t *testing.T) {
 	for range 30 {
 		s.put("busy", 20_000, 0)
 	}
-	s.node.Keeper.PassOver(s.node.Replicas.Partitions.All()[replica.Key{Stream: s.node.Catalog.State().Stream("s").ID, Number: 0}])
+	s.node.Jobs.PassOver(s.node.Replicas.Partitions.All()[replica.Key{Stream: s.node.Catalog.State().Stream("s").ID, Number: 0}])
 	s.put("second", 20_000, 0)
 	s.put("third", 20_000, 10077)
 	s.put("second", 20_000, 0)

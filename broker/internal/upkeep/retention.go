@@ -17,37 +17,37 @@ import (
 )
 
 // Retain has each partition delete the records that its stream does not keep. now decides about their age only if it is trusted.
-func (kp *Keeper) Retain(now time.Time, trusted bool) {
-	if !kp.disk.MayDelete() {
+func (jb *Jobs) Retain(now time.Time, trusted bool) {
+	if !jb.disk.MayDelete() {
 		return
 	}
 	if !trusted {
 		now = time.Time{}
 	}
-	for _, p := range kp.replicas.Partitions.All() {
-		p.FollowDeletions(kp.Ctx)
-		kp.retainIn(p, now)
+	for _, p := range jb.replicas.Partitions.All() {
+		p.FollowDeletions(jb.Ctx)
+		jb.retainIn(p, now)
 	}
 }
 
 // retainIn is retain for one partition. If now is zero, only size and number count. The leader decides for all replicas.
-func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
-	st := kp.Catalog.State().Streams[p.Stream().ID]                      // p takes over an update a moment later
+func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
+	st := jb.Catalog.State().Streams[p.Stream().ID]                      // p takes over an update a moment later
 	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
 		return
 	}
 	switch keep := retentionOf(st, now); {
 	case keep == raft.Retention{}:
 	case p.Raft.IsLeader():
-		kp.retainLocal(p, keep)
+		jb.retainLocal(p, keep)
 	default: // a follower seals its old segment as the leader does, because it too frees only whole segments
 		_, err := p.Raft.Exceeds(raft.Retention{Since: keep.Since, Age: keep.Age})
-		kp.retentionFailed(p, err)
+		jb.retentionFailed(p, err)
 	}
 }
 
 // retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count. For a
-// stream that package held tends, they count what it holds, so Free applies them.
+// stream that package streamrules tends, they count what it holds, so Free applies them.
 func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	r := st.Retention
 	var keep raft.Retention
@@ -68,26 +68,26 @@ func sizeLimits(r wire.Retention) raft.Retention {
 	return raft.Retention{Bytes: int64(min(r.MaxBytes, 1<<62)), Records: r.MaxRecords}
 }
 
-func (kp *Keeper) retainLocal(p *replica.Partition, keep raft.Retention) {
+func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 	keep.Records = p.OffsetsOfNewest(keep.Records)
 	_, err := p.Raft.RetainWith(keep, consume.Of(p).CountLost)
-	kp.retentionFailed(p, err)
+	jb.retentionFailed(p, err)
 }
 
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
-func (kp *Keeper) retentionFailed(p *replica.Partition, err error) {
-	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
-		kp.Log.Warn("retention failed", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
+	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
+		jb.Log.Warn("retention failed", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 	}
 }
 
 // retainTiered applies the stream's retention to a partition that this node leads. The oldest records go first, so those in the store.
-func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
-	if !kp.disk.MayDelete() {
+func (jb *Jobs) retainTiered(p *replica.Partition, st *cluster.Stream) {
+	if !jb.disk.MayDelete() {
 		return
 	}
 	now := time.Time{}
-	if trusted := kp.disk.Trusted.Load(); trusted != nil {
+	if trusted := jb.disk.Trusted.Load(); trusted != nil {
 		now = *trusted
 	}
 	keep := retentionOf(st, now)
@@ -115,11 +115,11 @@ func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
 	if to > 0 {
 		consume.Of(p).CountLost(state.Chunks[0].First, to)
 		if err := p.Raft.ControlToFree(tier.Delete(to)); err != nil {
-			kp.retentionFailed(p, err)
+			jb.retentionFailed(p, err)
 			return
 		}
 	}
 	if kept == 0 && p.Raft.LocalStart() >= state.End {
-		kp.retainLocal(p, keep)
+		jb.retainLocal(p, keep)
 	}
 }

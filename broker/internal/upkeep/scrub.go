@@ -19,20 +19,20 @@ const (
 
 // Scrub reads each segment once in a ScrubPeriod, until the node stops. Nothing is noted, so it does not matter how often the node
 // restarts: each segment has its own time of the week (scrubTurn).
-func (kp *Keeper) Scrub() {
-	kp.LowerPriority()
+func (jb *Jobs) Scrub() {
+	jb.LowerPriority()
 	tick := time.NewTicker(scrubInterval)
 	defer tick.Stop()
 	var ends map[*storage.Log]storage.Index
 	for from := time.Now(); ; {
 		select {
 		case <-tick.C:
-		case <-kp.Ctx.Done():
+		case <-jb.Ctx.Done():
 			return
 		}
-		ends = kp.checkpointIdle(ends)
+		ends = jb.checkpointIdle(ends)
 		to := time.Now()
-		kp.ScrubFrom(from, to.Sub(from))
+		jb.ScrubFrom(from, to.Sub(from))
 		from = to
 	}
 }
@@ -47,12 +47,12 @@ func scrubTurn(node, group, segment uint64) time.Duration {
 }
 
 // ScrubFrom reads the segments whose turn comes in the given time after from.
-func (kp *Keeper) ScrubFrom(from time.Time, during time.Duration) {
+func (jb *Jobs) ScrubFrom(from time.Time, during time.Duration) {
 	since := time.Duration(from.UnixNano() % int64(ScrubPeriod))
-	pause := kp.Pace(replica.RepairRate)
-	for _, p := range kp.replicas.Partitions.All() {
+	pause := jb.Pace(replica.RepairRate)
+	for _, p := range jb.replicas.Partitions.All() {
 		for _, id := range p.Raft.Log().SegmentIDs() {
-			if (scrubTurn(kp.Identity.Node, p.Group, id)-since+ScrubPeriod)%ScrubPeriod < during && kp.Ctx.Err() == nil {
+			if (scrubTurn(jb.Identity.Node, p.Group, id)-since+ScrubPeriod)%ScrubPeriod < during && jb.Ctx.Err() == nil {
 				_ = p.Scrub(id, pause) // it logs errors
 			}
 		}
@@ -61,20 +61,20 @@ func (kp *Keeper) ScrubFrom(from time.Time, during time.Duration) {
 
 // checkpointIdle records the end of each log that ends where it did in ends, and returns the current ends. Otherwise
 // corruption in the last write of an idle log could pass for a torn write, however old that write is.
-func (kp *Keeper) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage.Log]storage.Index {
-	logs := []*storage.Log{kp.disk.CatalogLog}
-	for _, p := range kp.replicas.Partitions.All() {
+func (jb *Jobs) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage.Log]storage.Index {
+	logs := []*storage.Log{jb.disk.CatalogLog}
+	for _, p := range jb.replicas.Partitions.All() {
 		if !p.Raft.Group().Repairing() {
 			logs = append(logs, p.Raft.Log())
 		}
 	}
 	now := make(map[*storage.Log]storage.Index, len(logs))
 	for _, log := range logs {
-		if now[log] = log.Bounds().Last; now[log] != ends[log] || kp.Ctx.Err() != nil || kp.disk.Space.Full.Load() {
+		if now[log] = log.Bounds().Last; now[log] != ends[log] || jb.Ctx.Err() != nil || jb.disk.Space.Full.Load() {
 			continue
 		}
 		if err := log.Checkpoint(); errors.Is(err, storage.ErrFailed) {
-			kp.Fatal(err)
+			jb.Fatal(err)
 		}
 	}
 	return now

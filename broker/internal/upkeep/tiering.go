@@ -21,53 +21,53 @@ const tierTime = 2 * time.Minute
 
 // KeepTiers moves old records of the partitions that this node leads, until the node stops. It also applies retention to streams with tiering:
 // so nothing else moves the start of a partition while an object is made.
-func (kp *Keeper) KeepTiers() {
-	kp.LowerPriority()
-	for kp.Pause(kp.Config().KeepInterval) {
+func (jb *Jobs) KeepTiers() {
+	jb.LowerPriority()
+	for jb.Pause(jb.Config().KeepInterval) {
 		var first error // one problem is enough: mostly all partitions have the same
 		up := true
-		for _, p := range kp.replicas.Partitions.All() {
-			st := kp.Catalog.State().Streams[p.Stream().ID]
+		for _, p := range jb.replicas.Partitions.All() {
+			st := jb.Catalog.State().Streams[p.Stream().ID]
 			if st == nil || st.Tiering == nil || st.FromBackup() || p.Gone.Load() || !p.Raft.IsLeader() {
 				continue
 			}
-			kp.retainTiered(p, st)
-			err := kp.tierPartition(p, st, up)
-			if err == nil || kp.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
+			jb.retainTiered(p, st)
+			err := jb.tierPartition(p, st, up)
+			if err == nil || jb.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
 				continue
 			}
-			kp.replicas.Tiering.Failures.Add(1)
+			jb.replicas.Tiering.Failures.Add(1)
 			up = up && errors.Is(err, storage.ErrCorrupt) // that stops only this partition
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
 		}
-		kp.noteTierProblem(cmp.Or(first, kp.replicas.Tiering.WhyUnseen(time.Now())))
+		jb.noteTierProblem(cmp.Or(first, jb.replicas.Tiering.WhyUnseen(time.Now())))
 	}
 }
 
 // noteTierProblem remembers why old records do not move; nil: they do. It logs only what is new.
-func (kp *Keeper) noteTierProblem(err error) {
-	if kp.Ctx.Err() != nil {
+func (jb *Jobs) noteTierProblem(err error) {
+	if jb.Ctx.Err() != nil {
 		return
 	}
-	before := kp.replicas.Tiering.Problem.Load()
+	before := jb.replicas.Tiering.Problem.Load()
 	if err == nil {
 		if before != nil {
-			kp.replicas.Tiering.Problem.Store(nil)
-			kp.Log.Info("old records move to the object store again")
+			jb.replicas.Tiering.Problem.Store(nil)
+			jb.Log.Info("old records move to the object store again")
 		}
 		return
 	}
 	text := err.Error()
 	if before == nil || *before != text {
-		kp.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to the object store; the node tries again", zap.Error(err))
+		jb.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to the object store; the node tries again", zap.Error(err))
 	}
-	kp.replicas.Tiering.Problem.Store(&text)
+	jb.replicas.Tiering.Problem.Store(&text)
 }
 
 // tierPartition moves records of a partition that this node leads. With up false the store has just failed, so it is not asked again.
-func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up bool) error {
+func (jb *Jobs) tierPartition(p *replica.Partition, st *cluster.Stream, up bool) error {
 	state := p.Tier.State()
 	if state.End > p.Raft.LocalStart() { // the node that led before has not come to this
 		if err := p.Raft.DeleteBelow(state.End); err != nil {
@@ -77,10 +77,10 @@ func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up boo
 	if !up || len(state.Deleted) == 0 && !st.Tiering.Moves() {
 		return nil
 	}
-	if kp.replicas.Tiering.Store == nil {
+	if jb.replicas.Tiering.Store == nil {
 		return tier.ErrNoStore
 	}
-	if err := kp.removeDeleted(p, state); err != nil {
+	if err := jb.removeDeleted(p, state); err != nil {
 		return err
 	}
 	if !st.Tiering.Moves() || p.Erasures.Unfinished() { // records that are being erased must not get into the store
@@ -91,14 +91,14 @@ func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up boo
 	}
 	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
-		old.Since, old.Age = kp.Config().Clock().Add(-st.Tiering.Age()), st.Tiering.Age()
+		old.Since, old.Age = jb.Config().Clock().Add(-st.Tiering.Age()), st.Tiering.Age()
 	}
 	to, err := p.Raft.Exceeds(old)
 	if err != nil {
 		return err
 	}
-	for from := p.Raft.LocalStart(); from < to && kp.Ctx.Err() == nil; from = p.Raft.LocalStart() {
-		if err := kp.moveChunk(p, from, to); err != nil {
+	for from := p.Raft.LocalStart(); from < to && jb.Ctx.Err() == nil; from = p.Raft.LocalStart() {
+		if err := jb.moveChunk(p, from, to); err != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up boo
 }
 
 // moveChunk moves records from the log to the store, beginning with the first. See package tier.
-func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error {
+func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
 		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
 	}
@@ -115,35 +115,35 @@ func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error
 		p.NoteDamage(err)
 		return err
 	}
-	ctx, cancel := context.WithTimeout(kp.Ctx, tierTime)
+	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)
 	defer cancel()
-	if err := tier.Store(ctx, kp.replicas.Tiering.Store, p.Tier.Object(&chunk), data); err != nil {
+	if err := tier.Store(ctx, jb.replicas.Tiering.Store, p.Tier.Object(&chunk), data); err != nil {
 		return err
 	}
-	if err := kp.replicas.SeenByReplicas(ctx, p, chunk); err != nil {
-		_ = kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
+	if err := jb.replicas.SeenByReplicas(ctx, p, chunk); err != nil {
+		_ = jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
 		return err
 	}
 	if err := p.Raft.ControlToFree(tier.Add(chunk)); err != nil {
 		return err // if it was committed nevertheless, the next leader goes on
 	}
 	if added := p.Tier.State().Find(from); added == nil || *added != chunk {
-		_ = kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
+		_ = jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
 		return fmt.Errorf("offsets %d to %d were moved by another node meanwhile", chunk.First, chunk.End-1)
 	}
-	kp.replicas.Tiering.Moved.Add(uint64(chunk.Bytes))
+	jb.replicas.Tiering.Moved.Add(uint64(chunk.Bytes))
 	return p.Raft.DeleteBelow(chunk.End)
 }
 
 // removeDeleted removes the objects of chunks that retention has deleted.
-func (kp *Keeper) removeDeleted(p *replica.Partition, state *tier.State) error {
+func (jb *Jobs) removeDeleted(p *replica.Partition, state *tier.State) error {
 	if len(state.Deleted) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(kp.Ctx, tierTime)
+	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)
 	defer cancel()
 	for i := range state.Deleted {
-		if err := kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&state.Deleted[i])); err != nil {
+		if err := jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&state.Deleted[i])); err != nil {
 			return err
 		}
 	}

@@ -201,7 +201,7 @@ func (c *conn) do(o *protocol.Operation) error {
 		}
 	case protocol.VerbPing: // clients use it to wait until the server has served all before it
 		c.flushLinks()
-		c.settle()
+		c.awaitRoutes()
 		c.awaitStored(c.server.node.Limits().Settle)
 		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
 			c.say("PONG\r\n")

@@ -32,7 +32,7 @@ func (s *Server) Settle(st *cluster.Stream) error {
 	if err != nil {
 		return err
 	}
-	return opened.held.Settle()
+	return opened.held.StoreDropped()
 }
 
 // tendStreams releases the streams that are gone, and has those that this node leads store what their rules drop. Only tend calls it.

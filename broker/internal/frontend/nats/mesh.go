@@ -202,8 +202,8 @@ func (m *mesh) all() []*conn {
 	return slices.Collect(maps.Values(m.routes))
 }
 
-// settle waits until the other nodes know the subscriptions of this one, but not longer than Limits.Settle.
-func (m *mesh) settle() {
+// awaitRoutes waits until the other nodes know the subscriptions of this one, but not longer than Limits.Settle.
+func (m *mesh) awaitRoutes() {
 	routes := m.all()
 	if len(routes) == 0 {
 		return

@@ -38,7 +38,7 @@ var ErrMoved = external.ErrMoved
 // keptIn returns the stored consumers of a stream.
 func (s *Server) keptIn(log Log) kept.Consumers {
 	cs := kept.Consumers{Log: log}
-	if keeping, ok := log.(interface{ Keeper() external.Keeper }); ok {
+	if keeping, ok := log.(interface{ Keeper() external.ConsumerStore }); ok {
 		cs.Engine = keeping.Keeper()
 	}
 	cs.Stored = func(name string) (external.Stored, bool) {

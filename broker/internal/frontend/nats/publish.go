@@ -106,7 +106,7 @@ type publication struct {
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
 func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
-		c.settle()
+		c.awaitRoutes()
 	}
 	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
 		conn: c, target: t, reply: string(o.Reply), head: o.Head}

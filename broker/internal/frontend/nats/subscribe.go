@@ -76,10 +76,10 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	return true
 }
 
-// settle waits until the other nodes know the subscriptions of the client.
-func (c *conn) settle() {
+// awaitRoutes waits until the other nodes know the subscriptions of the client.
+func (c *conn) awaitRoutes() {
 	if c.unsettled {
-		c.server.mesh.settle()
+		c.server.mesh.awaitRoutes()
 	}
 	c.unsettled, c.unheard = false, false
 }

@@ -21,7 +21,7 @@ func (l natsLog) Consumer(name string) (nats.ConsumerState, bool) {
 }
 
 // Keeper lets package nats store all that it knows of a consumer.
-func (l natsLog) Keeper() external.Keeper { return consume.Of(l.p) }
+func (l natsLog) Keeper() external.ConsumerStore { return consume.Of(l.p) }
 
 // CountConsumers returns how many consumers NATS clients have stored in a stream.
 func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {

@@ -85,7 +85,7 @@ func TestNATSLimitsCountHeldMessages(t *testing.T) {
 		h.do("s.b", large)
 		h.do("$JS.API.STREAM.MSG.DELETE.s", fmt.Sprintf(`{"seq":%d,"no_erase":true}`, i+2))
 	}
-	n.Keeper.Retain(time.Now(), true)
+	n.Jobs.Retain(time.Now(), true)
 	n, h = restart(t, n, smallSegments)
 	if got := FetchAll(t, n, st); !slices.Equal(got, []string{"oldest"}) {
 		t.Errorf("a reader gets %d records", len(got))
@@ -245,7 +245,7 @@ func TestNATSTTLForAllReaders(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS, clock)
 	h := holderAt(t, n)
 	st := h.create(n, `"allow_msg_ttl":true`)
-	if err := n.Keeper.BeforeUpdate(t.Context(), st, &cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1 << 30}}, true); n.CodeOf(err) != wire.CodeUnsupported {
+	if err := n.Jobs.BeforeUpdate(t.Context(), st, &cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1 << 30}}, true); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("tiering: %v", err)
 	}
 	for _, ttl := range []string{"20s", "1h"} {
@@ -311,7 +311,7 @@ func TestSealedStreamKeepsRecords(t *testing.T) {
 	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a second partition: %v", err)
 	}
-	n.Keeper.Retain(time.Now().Add(2*time.Hour), true)
+	n.Jobs.Retain(time.Now().Add(2*time.Hour), true)
 	holderAt(t, n).holds(3)
 }
 

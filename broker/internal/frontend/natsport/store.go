@@ -16,7 +16,7 @@ import (
 var _ streamrules.Store = natsLog{}
 
 // Now implements streamrules.Store.
-func (l natsLog) Now() (now time.Time, trusted bool) { return l.np.engine.Keeper().Now() }
+func (l natsLog) Now() (now time.Time, trusted bool) { return l.np.engine.Jobs().Now() }
 
 // StoredAt implements streamrules.Store.
 func (l natsLog) StoredAt(offset uint64, stamp, now int64) int64 {
@@ -40,15 +40,15 @@ func (l natsLog) Removes() bool {
 func (l natsLog) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
 
 // MoveStart implements streamrules.Store.
-func (l natsLog) MoveStart(to uint64) error { return l.np.engine.Keeper().MoveStart(l.p, to) }
+func (l natsLog) MoveStart(to uint64) error { return l.np.engine.Jobs().MoveStart(l.p, to) }
 
 // Free implements streamrules.Store.
 func (l natsLog) Free(lost, oldest uint64) error {
-	return l.np.engine.Keeper().Free(l.p, lost, oldest)
+	return l.np.engine.Jobs().Free(l.p, lost, oldest)
 }
 
 // Retain implements streamrules.Store.
-func (l natsLog) Retain() { l.np.engine.Keeper().RetainOnDisk(l.p) }
+func (l natsLog) Retain() { l.np.engine.Jobs().RetainOnDisk(l.p) }
 
 // Consumers implements streamrules.Store.
 func (l natsLog) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }
@@ -63,7 +63,7 @@ func (l callerLog) RemoveAs(filter, what string, records offsets.Set, erase bool
 	return l.client.caller().Remove(l.np.Ctx, l.p, filter, what, records, erase)
 }
 
-// Settle is upkeep.Keeper.Settle.
+// Settle is upkeep.Jobs.Settle.
 func (np *Port) Settle(st *cluster.Stream) error {
 	if p := np.natsReady.Load(); p != nil {
 		return p.server.Settle(st)

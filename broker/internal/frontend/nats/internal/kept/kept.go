@@ -31,7 +31,7 @@ type Log interface {
 // Consumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
 type Consumers struct {
 	Log    Log
-	Engine external.Keeper // nil: the log has none
+	Engine external.ConsumerStore // nil: the log has none
 
 	Stored func(name string) (external.Stored, bool)                // nats.Log.Consumer
 	Lose   func(name string, id uint64, p *external.Progress) error // nats.LossLog.Lose, or nil

@@ -40,7 +40,7 @@ func TestClusterAsksEveryClock(t *testing.T) {
 	})
 	hangs.Store(true)
 	defer func() { hangs.Store(false); close(wake) }()
-	if nodes[0].Keeper.ClocksAgree() {
+	if nodes[0].Jobs.ClocksAgree() {
 		t.Error("a clock that is two days ahead agrees")
 	}
 }

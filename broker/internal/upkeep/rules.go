@@ -15,24 +15,24 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Package held counts the records of a stream that a NATS client has set. The functions here delete what it has dropped.
+// Package streamrules counts the records of a stream that a NATS client has set. The functions here delete what it has dropped.
 
 // Now returns the time, and whether anything may be deleted by that clock.
-func (kp *Keeper) Now() (now time.Time, trusted bool) {
-	now, last := kp.disk.ClusterTime.Cap(kp.Config().Clock()), kp.disk.Trusted.Load()
+func (jb *Jobs) Now() (now time.Time, trusted bool) {
+	now, last := jb.disk.ClusterTime.Cap(jb.Config().Clock()), jb.disk.Trusted.Load()
 	// Run has not seen a jump that came after its last look.
-	return now, last != nil && now.Round(0).Sub(*last) < kp.Config().KeepInterval+time.Minute
+	return now, last != nil && now.Round(0).Sub(*last) < jb.Config().KeepInterval+time.Minute
 }
 
 var errMayNotDelete = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 	Message: "the node deletes no records until it is sure that it knows the newest settings of the stream: `tidewire why` says more"}
 
 // MoveStart deletes the records below an offset of a partition that this node leads.
-func (kp *Keeper) MoveStart(p *replica.Partition, to uint64) error {
-	if !kp.disk.MayDelete() {
+func (jb *Jobs) MoveStart(p *replica.Partition, to uint64) error {
+	if !jb.disk.MayDelete() {
 		return errMayNotDelete
 	}
-	if st := kp.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention { // p takes over an update a moment later
+	if st := jb.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention { // p takes over an update a moment later
 		return errMayNotDelete
 	}
 	consume.Of(p).CountLost(p.Raft.LocalStart(), storage.Offset(to))
@@ -40,7 +40,7 @@ func (kp *Keeper) MoveStart(p *replica.Partition, to uint64) error {
 }
 
 // Free deletes the whole segments below oldest. The records from lost on were removed, so consumers have not lost them.
-func (kp *Keeper) Free(p *replica.Partition, lost, oldest uint64) error {
+func (jb *Jobs) Free(p *replica.Partition, lost, oldest uint64) error {
 	log := p.Raft.Log()
 	to := min(uint64(log.RetentionPoint(0, max(uint64(log.Bounds().End)-oldest, 1), 0)), oldest)
 	if to <= p.Start() {
@@ -51,22 +51,22 @@ func (kp *Keeper) Free(p *replica.Partition, lost, oldest uint64) error {
 			return err
 		}
 	}
-	return kp.MoveStart(p, to)
+	return jb.MoveStart(p, to)
 }
 
 // RetainOnDisk applies the limits by size and number as for other streams, if the node has no memory to count what a stream holds.
-func (kp *Keeper) RetainOnDisk(p *replica.Partition) {
-	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && kp.disk.MayDelete() {
-		kp.retainLocal(p, sizeLimits(st.Retention))
+func (jb *Jobs) RetainOnDisk(p *replica.Partition) {
+	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && jb.disk.MayDelete() {
+		jb.retainLocal(p, sizeLimits(st.Retention))
 	}
 }
 
-// SettleHere has package held store what it has dropped in a stream that this node leads.
-func (kp *Keeper) SettleHere(st *cluster.Stream) error {
+// StoreDropped has package streamrules store what it has dropped in a stream that this node leads.
+func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 	if st == nil || !streamrules.RulesOf(st).Stores() {
 		return nil
 	}
-	err := kp.Settle(st)
+	err := jb.Settle(st)
 	if _, full := errors.AsType[*memory.FullError](err); full { // no client can see what the stream holds
 		return nil
 	}
@@ -75,7 +75,7 @@ func (kp *Keeper) SettleHere(st *cluster.Stream) error {
 
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
-func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
+func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
 	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && u.Notes[streamrules.Note] == "" {
 		return nil
 	}
@@ -86,10 +86,10 @@ func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *clust
 	if rules.TTL && u.Tiering.Moves() {
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiering"}
 	}
-	if check || !rules.Stores() || kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+	if check || !rules.Stores() || jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return nil
 	}
-	if err := kp.replicas.AtLeader(ctx, st, 0, peer.AskSettle, st.ID, nil); err != nil && streamrules.Raises(st, u) {
+	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil && streamrules.Raises(st, u) {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 			Message: "the stream was not changed, because its leader could not store what its rules have dropped: " + err.Error()}
 	}

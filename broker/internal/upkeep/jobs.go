@@ -1,0 +1,193 @@
+package upkeep
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// Jobs do the work in the background that deletes or moves records.
+type Jobs struct {
+	*env.Env
+	disk      *disk.Disk
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+
+	Settle func(*cluster.Stream) error // streamrules.Stream.StoreDropped, for a stream that this node leads
+
+	Reconfigured chan struct{} // tells Run that its interval may have changed
+}
+
+// New returns the Jobs of a node. It starts nothing.
+func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers) *Jobs {
+	jb := &Jobs{Env: nodeEnv, disk: dk, peers: ps, replicas: rs, consumers: cs}
+	jb.Reconfigured = make(chan struct{}, 1)
+	peer.Handle(jb.peers, peer.AskErase, func(ctx context.Context, r eraseRequest) (eraseAnswer, error) {
+		a, err := jb.eraseHere(ctx, r)
+		if err != nil {
+			a.Refused = jb.WireError(err)
+		}
+		return a, nil
+	})
+	peer.Handle(jb.peers, peer.AskStoreDropped, func(_ context.Context, stream uint64) (peer.Nothing, error) {
+		return peer.Nothing{}, jb.StoreDropped(jb.Catalog.State().Streams[stream])
+	})
+	return jb
+}
+
+// Run runs retention and purges deleted streams until the node stops.
+func (jb *Jobs) Run() {
+	tick := time.NewTicker(jb.Config().KeepInterval)
+	defer tick.Stop()
+	clock := disk.NewDeleteTime(jb.Config().Clock, jb.Log)
+	noted, err := jb.disk.Data.ReadClock()
+	if err != nil {
+		jb.Log.Warn("the file with what this node knew about its clock cannot be read", zap.Error(err))
+	}
+	clock.Note = jb.disk.Data.WriteClock
+	clock.Start(noted, jb.Config().DeleteGrace)
+	waited := disk.LoadGraceTime(jb.disk.Data, jb.Log)
+	defer waited.Save()
+	for {
+		jb.replicas.StartMissing()
+		jb.replicas.RemovePurged()
+		jb.consumers.ExpireConsumers(time.Now())
+		jb.consumers.WatchProgress(time.Now())
+		before := clock.Last
+		now, settle, grace := clock.Look(), jb.Config().ClockSettle, jb.Config().DeleteGrace
+		waited.Count(jb.Catalog.State().Streams, clock.Last-before, grace)
+		agree := jb.ClocksAgree()
+		trusted := agree && clock.Trusted(settle)
+		jb.disk.ClockDoubt.Store(!trusted)
+		jb.disk.Trusted.Store(nil)
+		if trusted {
+			jb.disk.Trusted.Store(&now)
+		}
+		jb.Retain(now, trusted)
+		steady := agree && clock.Trusted(max(settle, grace))
+		if steady {
+			clock.Settled()
+		}
+		jb.purgeDeleted(func(st *cluster.Stream) bool {
+			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.Over(st, grace))
+		})
+		if !jb.untilNext(tick) {
+			return
+		}
+	}
+}
+
+// untilNext waits until it is time to look at all partitions. Meanwhile, a partition that seals a segment deletes at once what exceeds its
+// limits of size and number. It returns false when the node stops.
+func (jb *Jobs) untilNext(tick *time.Ticker) bool {
+	for {
+		select {
+		case p := <-jb.replicas.Sealed:
+			if jb.replicas.Partitions.All()[replica.Key{Stream: p.Stream().ID, Number: p.Number}] == p && p.Raft.IsLeader() && jb.disk.MayDelete() { // only while p is open
+				jb.retainIn(p, time.Time{})
+			}
+		case <-tick.C:
+			return true
+		case <-jb.Reconfigured:
+			tick.Reset(jb.Config().KeepInterval)
+			return true
+		case <-jb.Ctx.Done():
+			return false
+		}
+	}
+}
+
+// coolAfter is how long a log must be idle before it gives up the memory of its hot tail, and its descriptors.
+const coolAfter = 10 * time.Second
+
+// Cool has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, and has an idle node that owns its
+// process return memory, until the node stops.
+func (jb *Jobs) Cool() {
+	var idle sys.IdleMemory
+	for range jb.Every(coolAfter) {
+		for _, p := range jb.replicas.Partitions.All() {
+			p.Raft.Cool()
+		}
+		jb.disk.LogFiles.Cool()
+		if jb.Config().OwnsProcess {
+			idle.Look()
+		}
+	}
+}
+
+// PackHeap collects garbage while many partitions are being opened, for at most a fifth of the time, until the node stops. Go never moves an
+// object. With rare collections, the objects of partitions lie scattered among garbage, and keep twice their size in pages for ever.
+func (jb *Jobs) PackHeap() {
+	for {
+		select {
+		case <-jb.disk.ManyOpened:
+			began := time.Now()
+			runtime.GC()
+			jb.Pause(4 * time.Since(began))
+		case <-jb.Ctx.Done():
+			return
+		}
+	}
+}
+
+// purgeDeleted purges the streams whose grace time is over.
+func (jb *Jobs) purgeDeleted(over func(*cluster.Stream) bool) {
+	if !jb.disk.MayDelete() || !jb.Catalog.Leads() { // one node decides for all
+		return
+	}
+	for id, st := range jb.Catalog.State().Streams {
+		if st.Deleted == 0 || !over(st) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
+		_, err := jb.Catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
+		cancel()
+		if err != nil && jb.Ctx.Err() == nil {
+			jb.Log.Warn("a deleted stream could not be purged", zap.String("stream", st.Name), zap.Error(err))
+		}
+	}
+}
+
+// ClocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
+// its clock. A node whose clock is days ahead would take all of them for old.
+// It also updates Disk.ClusterTime.
+func (jb *Jobs) ClocksAgree() bool {
+	ctx, cancel := context.WithTimeout(jb.Ctx, time.Second)
+	defer cancel()
+	agree, own := true, jb.Config().Clock()
+	var others []time.Time
+	for r := range peer.AskAll[int64](ctx, jb.peers, jb.peers.LinkedServers(), peer.AskClock, nil) {
+		if r.Err == nil {
+			others = append(others, time.UnixMilli(r.Reply))
+		}
+		if apart := jb.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > diagnose.MostClockSpread {
+			jb.Log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
+			agree = false
+		}
+	}
+	jb.disk.ClusterTime.Note(own, others)
+	return agree
+}
+
+// WatchTraffic samples the counters of all partitions until the node stops.
+func (jb *Jobs) WatchTraffic() {
+	for range jb.Every(replica.TrafficEvery) {
+		jb.Clients.Sample(time.Now())
+		for _, p := range jb.replicas.Partitions.All() {
+			p.Traffic.Sample(time.Now(), p.Written.Load(), p.High())
+			consume.Of(p).SamplePace(time.Now())
+		}
+	}
+}
