@@ -18,10 +18,11 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
-	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "consumerauth", "external",
+	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "consumerauth", "api", "external",
 	"natscodec/protocol", "natscodec/jsapi",
 	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
 	"frontend/native",
+	"frontend/admin", "frontend/logapi",
 	"gateway",
 	"frontend/httpapi",
 	"frontend/nats", "frontend/natsport",

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/consumers"
@@ -41,7 +41,7 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
 	p, err := a.plan(q, who, nil)
-	var elsewhere []admin.ConsumerState
+	var elsewhere []api.ConsumerState
 	if err == nil && !p.exists {
 		if elsewhere, err = a.consumers.elsewhere(ctx, a.part.Stream(), q, who); err == nil {
 			p, err = a.plan(q, who, elsewhere)
@@ -76,7 +76,7 @@ func (a *Partition) reconfigured(name string) {
 }
 
 // plan decides about a CONSUME. elsewhere is the result of Consumers.elsewhere.
-func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
+func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []api.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
@@ -23,7 +23,7 @@ import (
 // the same filters if any has, and is that of the oldest stream.
 //
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
+func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]api.ConsumerState, error) {
 	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -33,11 +33,11 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		})
 		return len(others) == 0
 	})
-	found = slices.DeleteFunc(found, func(c admin.ConsumerState) bool {
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
 		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !consumerauth.Reaches(c.Config.Filters, here)
 	})
-	slices.SortFunc(found, func(a, b admin.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
-	if i := slices.IndexFunc(found, func(c admin.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
+	slices.SortFunc(found, func(a, b api.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
+	if i := slices.IndexFunc(found, func(c api.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
 		found[0], found[i] = found[i], found[0]
 		return found, nil
 	}
@@ -58,7 +58,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 //
 // The partition remembers those streams, and tells the others. That is not replicated. After a new leader, the streams that still lack the consumer
 // count as later ones, which loses nothing.
-func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wire.Start {
+func (a *Partition) startOf(q *wire.Consume, elsewhere []api.ConsumerState) wire.Start {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	here := a.part.Stream().ID
@@ -68,7 +68,7 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wi
 		before, streams = c.Config.Filters, a.madeFor[q.Consumer]
 	}
 	delete(a.madeFor, q.Consumer)
-	switch i := slices.IndexFunc(elsewhere, func(c admin.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
+	switch i := slices.IndexFunc(elsewhere, func(c api.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
 	case i < 0 && len(elsewhere) > 0:
 		return wire.Start{From: wire.FromFirst}
 	case i >= 0 && elsewhere[i].MadeFor != nil:
@@ -118,7 +118,7 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		}
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
-			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
+			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: api.ConsumerState{Name: name, Config: c.Config,
 				MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
 		}
 		a.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/tidewire/tidewire/broker/logapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"

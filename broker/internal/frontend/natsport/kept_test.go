@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -145,17 +144,17 @@ func TestNATSConsumerForOperator(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	st, _ := orders(t, n)
-	w, api := workerAt(t, n), Administer(t, n)
+	w, operator := workerAt(t, n), Administer(t, n)
 	w.make("reader", forDay)
 	if notes := n.Catalog.State().Stream("orders").Notes; len(notes) > 0 {
 		t.Errorf("the stream has the notes %v", notes)
 	}
 	w.answer(w.take("reader", "1.1.1"), "+WPI")
-	api.SeekTo("orders.reader", 3)
+	operator.SeekTo("orders.reader", 3)
 	w.answer(w.take("reader", "1.4.2"), "+ACK")
-	api.SeekTo("orders.reader", 1)
+	operator.SeekTo("orders.reader", 1)
 	w.take("reader", "1.2.1")
-	if _, err := n.Consumers.ChangeConsumer(t.Context(), admin.ConsumerChange{Name: "orders.reader", Remove: true, Streams: []uint64{st.ID}}); err != nil {
+	if _, err := n.Consumers.ChangeConsumer(t.Context(), api.ConsumerChange{Name: "orders.reader", Remove: true, Streams: []uint64{st.ID}}); err != nil {
 		t.Fatal(err)
 	}
 	if info, names := w.info("reader"), w.names(); info.Error.Number != 10014 || names != "" {

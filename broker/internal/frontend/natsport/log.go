@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -150,7 +150,7 @@ func (l callerLog) DeleteBelow(offset uint64) error { return l.Erase("", offset)
 func (l callerLog) Erase(filter string, below uint64) error {
 	ctx, cancel := context.WithTimeout(l.np.Ctx, env.RequestTimeout)
 	defer cancel()
-	begun, err := l.client.caller().Erase(ctx, admin.Erase{Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
+	begun, err := l.client.caller().Erase(ctx, api.Erase{Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})
 	switch {
 	case len(begun) > 0: // a node that does not answer is not the leader

@@ -85,9 +85,3 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 	}
 	return out
 }
-
-// Decision is what the catalog's leader has last decided for the autopilot.
-type Decision struct {
-	Mode  cluster.Mode   `json:"mode"`
-	Steps []cluster.Step `json:"steps,omitempty"`
-}

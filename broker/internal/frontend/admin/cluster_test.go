@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -18,12 +19,12 @@ import (
 type three struct {
 	Mover // nil: its methods panic
 	info  ClusterInfo
-	asked TransferRequest
+	asked api.TransferRequest
 }
 
 func (c *three) Cluster(context.Context) (ClusterInfo, error) { return c.info, nil }
 
-func (c *three) Transfer(_ context.Context, r TransferRequest) (int, error) {
+func (c *three) Transfer(_ context.Context, r api.TransferRequest) (int, error) {
 	c.asked = r
 	return 2, nil
 }
@@ -87,7 +88,7 @@ func TestTransferLeadership(t *testing.T) {
 		to         uint64
 		ok         bool
 	}{{nil, 0, true}, {nil, 2, true}, {nil, 3, false}, {[]uint32{1}, 3, true}, {[]uint32{2}, 0, false}} {
-		if err := movable(&TransferRequest{Stream: orders, Partitions: tc.partitions, To: tc.to}); (err == nil) != tc.ok {
+		if err := movable(&api.TransferRequest{Stream: orders, Partitions: tc.partitions, To: tc.to}); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc, err)
 		}
 	}

@@ -5,22 +5,11 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// Reject names the record of a queue that becomes a dead letter.
-type Reject struct {
-	Offset uint64
-	Reason string
-}
-
-// Rejected describes that record.
-type Rejected struct {
-	Subject    string
-	Deliveries uint32 // that have failed
-}
 
 // RejectRecord implements adminv1.QueueServiceServer. Like a worker, the caller must be allowed to read what the queue reads, and to publish its dead
 // letters.
@@ -37,7 +26,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 			return nil, err
 		}
 	}
-	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
 		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
 	})
 	switch {
@@ -49,7 +38,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
 	}
 	at := &found[0]
-	changed, err := changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Reject: &Reject{r.Offset, cmp.Or(r.Reason, "rejected by an operator")},
+	changed, err := changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Reject: &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")},
 		Check: r.ValidateOnly, Partition: &at.Partition}, found)
 	if err != nil {
 		return nil, err

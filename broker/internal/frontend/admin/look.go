@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -40,9 +41,9 @@ func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot,
 }
 
 // lister lists all consumers.
-type lister = func(context.Context) ([]ConsumerState, []SilentPartition)
+type lister = func(context.Context) ([]api.ConsumerState, []api.SilentPartition)
 
-func (s *Server) allConsumers(ctx context.Context) ([]ConsumerState, []SilentPartition) {
+func (s *Server) allConsumers(ctx context.Context) ([]api.ConsumerState, []api.SilentPartition) {
 	if s.cfg.Consumers == nil {
 		return nil, nil
 	}
@@ -98,10 +99,10 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 
 // consumersFor returns the consumers of the streams that are seen, with their partitions. Keys and errors are only for those who may read them.
 func consumersFor(v viewer, seen map[uint64]bool, read *stored) (all []*adminv1.Consumer) {
-	states := slices.DeleteFunc(read.consumers, func(c ConsumerState) bool { return !seen[c.Stream.ID] })
+	states := slices.DeleteFunc(read.consumers, func(c api.ConsumerState) bool { return !seen[c.Stream.ID] })
 	for i := range states {
 		if r := states[i].OldestRecord; r != nil && !v.reads(states[i].Config.Filters) {
-			states[i].OldestRecord = &UnfinishedRecord{Offset: r.Offset, Failures: r.Failures, Rejected: r.Rejected}
+			states[i].OldestRecord = &api.UnfinishedRecord{Offset: r.Offset, Failures: r.Failures, Rejected: r.Rejected}
 		}
 	}
 	slices.SortFunc(states, byPartition)
@@ -114,8 +115,8 @@ func consumersFor(v viewer, seen map[uint64]bool, read *stored) (all []*adminv1.
 
 // stored is the part of a look that needs the disks.
 type stored struct {
-	consumers    []ConsumerState
-	silent       []SilentPartition
+	consumers    []api.ConsumerState
+	silent       []api.SilentPartition
 	deletedBytes map[uint64]uint64 // by the number of the stream
 }
 

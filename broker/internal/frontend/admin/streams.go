@@ -389,7 +389,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		}
 		_, work := s.cfg.Cluster.Moves(ctx, of(state.Stream(in.Name), ahead), 0)
 		work.Leaderships = 0
-		out.Work = work.toProto()
+		out.Work = workToProto(work)
 	}
 	return out, nil
 }

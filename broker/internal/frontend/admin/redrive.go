@@ -6,46 +6,10 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// Redrive says which dead letters of a queue are published again.
-type Redrive struct {
-	Consumer   string
-	Filters    []string // of the queue. A letter with another subject is not one of its letters
-	DeadLetter string   // the subject of the letters
-	Reason     string   // only those whose reason contains this
-	Subject    string   // only those whose subject matched this filter; empty: all
-	Count      int      // at most
-	Check      bool     // publish none
-}
-
-// RedriveSuffix follows the name of a queue in the name of the queue that remembers which of its dead letters were published again.
-const RedriveSuffix = ".redrive"
-
-// Redriven is the result of a Redrive.
-type Redriven struct {
-	Published int
-	Letters   []DeadLetters // with Redrive.Check
-}
-
-// DeadLetters are the dead letters with the same reason and subject.
-type DeadLetters struct {
-	Reason, Subject string
-	Count           uint64
-}
-
-// Add adds letters to those with the same reason and subject.
-func (r *Redriven) Add(more DeadLetters) {
-	for i := range r.Letters {
-		if l := &r.Letters[i]; l.Reason == more.Reason && l.Subject == more.Subject {
-			l.Count += more.Count
-			return
-		}
-	}
-	r.Letters = append(r.Letters, more)
-}
 
 func union(a, b []string) []string {
 	all := slices.Concat(a, b)
@@ -68,14 +32,14 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 	if err != nil {
 		return nil, err
 	}
-	var from []Redrive // programs may have used the same name in different streams, with different settings
+	var from []api.Redrive // programs may have used the same name in different streams, with different settings
 	for i := range found {
 		c := &found[i].Config
-		at := slices.IndexFunc(from, func(other Redrive) bool { return other.DeadLetter == c.DeadLetter })
+		at := slices.IndexFunc(from, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
 		switch {
 		case c.DeadLetter == "":
 		case at < 0:
-			from = append(from, Redrive{Consumer: r.Consumer, Filters: c.Filters, DeadLetter: c.DeadLetter, Reason: r.Reason, Subject: r.Subject, Check: r.ValidateOnly})
+			from = append(from, api.Redrive{Consumer: r.Consumer, Filters: c.Filters, DeadLetter: c.DeadLetter, Reason: r.Reason, Subject: r.Subject, Check: r.ValidateOnly})
 		default:
 			from[at].Filters = union(from[at].Filters, c.Filters)
 		}
@@ -83,7 +47,7 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 	if len(from) == 0 {
 		return nil, badField("consumer", "%s has no subject for dead letters", r.Consumer)
 	}
-	var out Redriven
+	var out api.Redriven
 	for _, one := range from {
 		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
 			return nil, err
@@ -103,7 +67,7 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 			return nil, err
 		}
 	}
-	slices.SortFunc(out.Letters, func(a, b DeadLetters) int {
+	slices.SortFunc(out.Letters, func(a, b api.DeadLetters) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Subject, b.Subject))
 	})
 	answer := &adminv1.RedriveConsumerResponse{Published: uint32(out.Published)}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -26,108 +27,12 @@ import (
 type Consumers interface {
 	// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is empty. silent are
 	// the partitions that did not answer: they may have it too.
-	Consumers(ctx context.Context, name string) (found []ConsumerState, silent []SilentPartition)
+	Consumers(ctx context.Context, name string) (found []api.ConsumerState, silent []api.SilentPartition)
 	// ChangeConsumer moves or removes a consumer. It returns the states before the change, of the partitions where it was made. err can
 	// also say that some nodes do not answer.
-	ChangeConsumer(ctx context.Context, change ConsumerChange) (changed []ConsumerState, err error)
+	ChangeConsumer(ctx context.Context, change api.ConsumerChange) (changed []api.ConsumerState, err error)
 	// Redrive publishes dead letters again.
-	Redrive(ctx context.Context, r Redrive) (Redriven, error)
-}
-
-// ConsumerChange says where a consumer goes on, removes it, or rejects one of its records.
-type ConsumerChange struct {
-	Name      string
-	Remove    bool
-	Reject    *Reject `json:",omitempty"`
-	Start     wire.Start
-	Check     bool     // change nothing
-	Streams   []uint64 // only in these streams
-	Partition *uint32  // only in this partition of the streams; nil: in all
-	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
-	// by now. Older nodes send none.
-	Authorized []consumerauth.Consumer `json:",omitempty"`
-}
-
-// SilentPartition is a partition without a leader that answers.
-type SilentPartition struct {
-	Stream    *cluster.Stream
-	Partition uint32
-}
-
-// ConsumerState is what the leader of a partition says about one consumer.
-type ConsumerState struct {
-	Name              string
-	Config            wire.ConsumerConfig
-	Stream            *cluster.Stream
-	Partition         uint32
-	Members           []string
-	Owner             string        // with positions
-	Stalled           time.Duration // the owner has had records for so long and finished none of them; 0: it makes progress
-	Floor             uint64        // all records below it are finished
-	Above             uint64        // finished records above Floor
-	InFlight, Waiting uint64        // records of a queue
-	Start, High       uint64        // of the partition
-	Left              uint64        // unfinished records that match the filters
-	AtMost            bool          // Left is an upper limit
-	MadeFor           []uint64      `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
-	Counted           bool          // false if an older node has sent this; then Left is not known
-	Bytes             uint64        // about how many are unfinished
-	Oldest            int64         // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
-	Speed             float64       // records a second that it finishes, with those that its filters leave out
-	Idle              time.Duration // it has had unfinished records for so long and finished none
-	To                uint64        // after a move: the new position
-	Moved             *Moved        `json:",omitempty"` // after a move; nil if an older node has sent this
-	Rejected          *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
-	Lost              uint64        // unfinished records that retention has deleted
-	Full              bool          // a queue takes no later records until some are finished
-
-	// The fields below are those of adminv1.ConsumerPartition. Older nodes do not send them.
-	OldestRecord *UnfinishedRecord `json:",omitempty"`
-	PositionIdle time.Duration     `json:",omitempty"`
-	Crowding     float64           `json:",omitempty"`
-	SinceLost    *time.Duration    `json:",omitempty"`
-	LostAtLeast  uint64            `json:",omitempty"`
-	Rejoining    bool              `json:",omitempty"`
-	PausedUntil  int64             `json:",omitempty"` // Unix ms
-	Halted       string            `json:",omitempty"`
-	Delayed      uint64            `json:",omitempty"`
-	NextDue      int64             `json:",omitempty"` // Unix ms
-	OldestDelay  int64             `json:",omitempty"` // ms
-	LongestDelay int64             `json:",omitempty"` // ms
-
-	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
-
-	Readers bool `json:"-"` // some Members are in a Kafka group
-}
-
-// Scope returns what the consumer reads and writes.
-func (c *ConsumerState) Scope() consumerauth.Consumer {
-	return consumerauth.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
-}
-
-// UnfinishedRecord is adminv1.UnfinishedRecord.
-type UnfinishedRecord struct {
-	Offset    uint64
-	Subject   string
-	Key       []byte
-	Failures  uint32
-	LastError string
-	Rejected  bool
-}
-
-// Moved counts the records that a move repeats and skips.
-type Moved struct {
-	Repeated, Skipped uint64
-	AtMost            bool // the numbers are upper limits
-}
-
-// Unfinished returns the number of records that the consumer has left, with those that its filters leave out.
-func (c *ConsumerState) Unfinished() uint64 {
-	first := max(c.Floor, c.Start)
-	if first >= c.High {
-		return 0
-	}
-	return c.High - first - min(c.Above, c.High-first)
+	Redrive(ctx context.Context, r api.Redrive) (api.Redriven, error)
 }
 
 func (s *Server) consumers() (Consumers, error) {
@@ -138,7 +43,7 @@ func (s *Server) consumers() (Consumers, error) {
 }
 
 // merge makes one consumer of its states in all partitions.
-func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *adminv1.Consumer {
+func merge(states []api.ConsumerState, silent []api.SilentPartition, partitions bool) *adminv1.Consumer {
 	first := &states[0]
 	c := &adminv1.Consumer{Name: first.Name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
 	if first.Config.Kind == wire.KindQueue {
@@ -232,13 +137,13 @@ func sameSettings(a, b *wire.ConsumerConfig) bool {
 }
 
 // separate splits the states of one name into those of consumers that have nothing else in common. Each group is sorted.
-func separate(states []ConsumerState) (groups [][]ConsumerState) {
+func separate(states []api.ConsumerState) (groups [][]api.ConsumerState) {
 	for _, c := range states {
-		same := func(other ConsumerState) bool {
+		same := func(other api.ConsumerState) bool {
 			return c.Stream.ID == other.Stream.ID || consumerauth.Reaches(c.Config.Filters, other.Stream) || consumerauth.Reaches(other.Config.Filters, c.Stream)
 		}
-		var joined []ConsumerState
-		groups = slices.DeleteFunc(groups, func(g []ConsumerState) bool {
+		var joined []api.ConsumerState
+		groups = slices.DeleteFunc(groups, func(g []api.ConsumerState) bool {
 			if !slices.ContainsFunc(g, same) {
 				return false
 			}
@@ -254,7 +159,7 @@ func separate(states []ConsumerState) (groups [][]ConsumerState) {
 }
 
 // silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
-func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
+func silentFor(states []api.ConsumerState, silent []api.SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
 	for _, p := range silent {
 		if !consumerauth.Reaches(states[0].Config.Filters, p.Stream) {
 			continue
@@ -271,7 +176,7 @@ func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*clus
 // defaultAckWait is the value that 0 stands for.
 const defaultAckWait = 30 * time.Second
 
-func byPartition(a, b ConsumerState) int {
+func byPartition(a, b api.ConsumerState) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Partition, b.Partition))
 }
 
@@ -288,7 +193,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	unconfirmed := s.confirm(ctx)
 	found, silent := all.Consumers(ctx, "")
 	sees := s.sees(ctx)
-	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
 		return c.Name <= string(after) || r.Stream != "" && c.Stream.Name != r.Stream || !sees(c.Stream)
 	})
 	slices.SortFunc(found, byPartition)
@@ -312,7 +217,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 			break
 		}
 		n := ofFirst(found)
-		groups := [][]ConsumerState{usable(unaudited, found[:n], toLook)}
+		groups := [][]api.ConsumerState{usable(unaudited, found[:n], toLook)}
 		found, out.Withheld = found[n:], out.Withheld || len(groups[0]) < n
 		if len(groups[0]) == 0 {
 			continue
@@ -328,15 +233,15 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 }
 
 // ofFirst returns how many of the sorted states belong to the first consumer.
-func ofFirst(states []ConsumerState) int {
-	if n := slices.IndexFunc(states, func(c ConsumerState) bool { return c.Name != states[0].Name }); n >= 0 {
+func ofFirst(states []api.ConsumerState) int {
+	if n := slices.IndexFunc(states, func(c api.ConsumerState) bool { return c.Name != states[0].Name }); n >= 0 {
 		return n
 	}
 	return len(states)
 }
 
 // unanswered lists silent partitions by stream.
-func unanswered(silent []SilentPartition, sees func(*cluster.Stream) bool) (out []*adminv1.UnansweredPartitions) {
+func unanswered(silent []api.SilentPartition, sees func(*cluster.Stream) bool) (out []*adminv1.UnansweredPartitions) {
 	of := make(map[uint64]*adminv1.UnansweredPartitions)
 	for _, p := range silent {
 		if !sees(p.Stream) {
@@ -362,7 +267,7 @@ const (
 )
 
 // find returns the states of one consumer in the streams in which the caller may use it.
-func (s *Server) find(ctx context.Context, name string, why purpose) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
+func (s *Server) find(ctx context.Context, name string, why purpose) (all Consumers, found []api.ConsumerState, silent []api.SilentPartition, err error) {
 	if all, err = s.consumers(); err != nil {
 		return nil, nil, nil, err
 	}
@@ -403,7 +308,7 @@ func (s *Server) rightsOf(id *auth.Identity) consumerauth.Rights {
 
 // usable removes the states of the streams in which a client may not use the consumer in every partition. Consumers of several programs may have the
 // same name, in different streams.
-func usable(may consumerauth.Rights, states []ConsumerState, why purpose) []ConsumerState {
+func usable(may consumerauth.Rights, states []api.ConsumerState, why purpose) []api.ConsumerState {
 	allowed, closed := make(map[string]bool), make(map[uint64]bool) // by scope, and by stream
 	for i := range states {
 		has := states[i].Scope()
@@ -418,7 +323,7 @@ func usable(may consumerauth.Rights, states []ConsumerState, why purpose) []Cons
 			closed[states[i].Stream.ID] = true
 		}
 	}
-	return slices.DeleteFunc(states, func(c ConsumerState) bool { return closed[c.Stream.ID] })
+	return slices.DeleteFunc(states, func(c api.ConsumerState) bool { return closed[c.Stream.ID] })
 }
 
 // GetConsumer implements adminv1.ConsumerServiceServer.
@@ -429,7 +334,7 @@ func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest)
 	}
 	if r.Stream != "" {
 		for _, group := range separate(found) {
-			if slices.ContainsFunc(group, func(c ConsumerState) bool { return c.Stream.Name == r.Stream }) {
+			if slices.ContainsFunc(group, func(c api.ConsumerState) bool { return c.Stream.Name == r.Stream }) {
 				found = group
 			}
 		}
@@ -450,8 +355,8 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err := s.allAnswer(ctx, found, silent); err != nil {
 		return nil, err
 	}
-	change := ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
-	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+	change := api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
 		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
 	})
 	switch {
@@ -480,7 +385,7 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 }
 
 // changeAll changes a consumer in the partitions of found, for which the caller is authorized.
-func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found []ConsumerState) ([]ConsumerState, error) {
+func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, found []api.ConsumerState) ([]api.ConsumerState, error) {
 	partitions := len(found)
 	for _, c := range found {
 		if c.Readers {
@@ -508,7 +413,7 @@ func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found 
 }
 
 // allAnswer returns an error if partitions may have the consumer, but do not answer.
-func (s *Server) allAnswer(ctx context.Context, found []ConsumerState, silent []SilentPartition) error {
+func (s *Server) allAnswer(ctx context.Context, found []api.ConsumerState, silent []api.SilentPartition) error {
 	missing := silentFor(found, silent, s.sees(ctx))
 	if len(missing) == 0 {
 		return nil
@@ -541,7 +446,7 @@ func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
 }
 
 // seekOf says what moving a consumer repeats and skips.
-func seekOf(c *ConsumerState) *adminv1.Seek {
+func seekOf(c *api.ConsumerState) *adminv1.Seek {
 	from := max(c.Floor, c.Start) // retention may have removed the records at the position
 	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
 	if m := c.Moved; m != nil {
@@ -561,7 +466,7 @@ func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRe
 		err = s.allAnswer(ctx, found, silent)
 	}
 	if err == nil {
-		_, err = changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true}, found)
+		_, err = changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Remove: true}, found)
 	}
 	if err != nil {
 		return nil, err
@@ -576,15 +481,15 @@ func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStre
 	if err != nil {
 		return nil, err
 	}
-	found = slices.DeleteFunc(found, func(c ConsumerState) bool { return c.Stream.Name != r.Stream })
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool { return c.Stream.Name != r.Stream })
 	if len(found) == 0 {
 		return nil, badField("stream", "no partition of this stream that answers has the consumer")
 	}
-	silent = slices.DeleteFunc(silent, func(p SilentPartition) bool { return p.Stream.Name != r.Stream })
+	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return p.Stream.Name != r.Stream })
 	if err := s.allAnswer(ctx, found, silent); err != nil {
 		return nil, err
 	}
-	if _, err := changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true}, found); err != nil {
+	if _, err := changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Remove: true}, found); err != nil {
 		return nil, err
 	}
 	return new(adminv1.DeleteStreamConsumerResponse), nil

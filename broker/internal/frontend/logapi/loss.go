@@ -3,7 +3,7 @@ package logapi
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/internal/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )

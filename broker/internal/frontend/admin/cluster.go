@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -20,7 +21,7 @@ type Cluster interface {
 	// Cluster describes every node, also those that do not answer.
 	Cluster(ctx context.Context) (ClusterInfo, error)
 	// Transfer moves leaderships and returns how many it has moved. If a requested one has not moved, it returns an error as well.
-	Transfer(ctx context.Context, r TransferRequest) (moved int, err error)
+	Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error)
 	// Replicas describes the replicas of each partition of st, in the order of Partition.Nodes.
 	Replicas(ctx context.Context, st *cluster.Stream) [][]Replica
 	Mover
@@ -34,7 +35,7 @@ type ClusterInfo struct {
 	Leaderless  map[uint64]bool // not used: Survey has the leaders
 	Problems    []string        // those that no other field shows; one or two sentences each, with the remedy
 	Survey      diagnose.Survey // what the judge of health needs
-	Decision    *Decision       // of the autopilot; nil: not known
+	Decision    *api.Decision   // of the autopilot; nil: not known
 }
 
 // The role of a replica in its group.
@@ -72,14 +73,6 @@ type Replica struct {
 	Reachable bool   // the leader hears from it
 	End       uint64 // the first offset that it lacks
 	Lag       uint64 // records that the leader has and it lacks
-}
-
-// TransferRequest says which leaderships should move.
-type TransferRequest struct {
-	Stream     *cluster.Stream // nil: every stream, and the catalog
-	Partitions []uint32        // of Stream; empty: all
-	From       uint64          // only leaderships of this node; 0: of any node
-	To         uint64          // 0: the replica with the most records
 }
 
 var errNoCluster = &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell about a cluster"}
@@ -148,7 +141,7 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 	if err != nil {
 		return nil, err
 	}
-	ask := TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
+	ask := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
 	state := s.cfg.Node.State()
 	for field, id := range map[string]uint64{"from": r.From, "to": r.To} {
 		if id != 0 && len(state.Nodes) > 0 && state.Nodes[id] == nil {
@@ -181,7 +174,7 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 }
 
 // movable returns an error if a partition does not exist, or has no replica on the node that should lead it.
-func movable(r *TransferRequest) error {
+func movable(r *api.TransferRequest) error {
 	for _, number := range r.Partitions {
 		if int(number) >= len(r.Stream.Partitions) {
 			return badField("partitions", "stream %s has no partition %d: it has %d, from 0 on", r.Stream.Name, number, len(r.Stream.Partitions))

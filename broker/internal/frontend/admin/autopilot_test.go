@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -20,7 +21,7 @@ func TestAutopilotHidesStreams(t *testing.T) {
 		},
 		Autopilot: &cluster.Autopilot{Mode: cluster.ModeOn, Actions: []cluster.Action{action}},
 	}
-	info := &ClusterInfo{Decision: &Decision{Mode: cluster.ModeOn, Steps: []cluster.Step{{Action: action, Status: cluster.StatusDue}}}}
+	info := &ClusterInfo{Decision: &api.Decision{Mode: cluster.ModeOn, Steps: []cluster.Step{{Action: action, Status: cluster.StatusDue}}}}
 	got := autopilotOf(state, info, func(st *cluster.Stream) bool { return st.Name != "secret" })
 	if len(got.Steps) != 1 || got.Steps[0].Status != "doing" || len(got.Actions) != 1 || strings.Contains(prototext.Format(got), "secret") {
 		t.Fatalf("got %v", got)

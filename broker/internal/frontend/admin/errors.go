@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -170,7 +171,7 @@ func ours(err error) *failure {
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
 	case errors.Is(err, cluster.ErrUnsafe):
 		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
-	case errors.As(err, new(*RecoveryRefusedError)):
+	case errors.As(err, new(*api.RecoveryRefusedError)):
 		return &failure{explain.NotRecoverable, "NOT_RECOVERABLE", codes.FailedPrecondition, "", err.Error()}
 	case errors.Is(err, cluster.ErrLiving):
 		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}

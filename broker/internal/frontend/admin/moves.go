@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -19,29 +20,7 @@ type Mover interface {
 	// Moves returns the partitions whose replicas are moving now, and those whose leader is drained and cannot pass the leadership on, ordered by
 	// stream and partition, and the work that is left. The work
 	// consists of the moves in ahead, and of the leaderships of node from. If from is 0, it is that of all drained and leaving nodes.
-	Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []Move, left Work)
-}
-
-// Work is how much has to move.
-type Work struct {
-	Partitions  int    // whose replicas are not where they should be
-	Replicas    int    // to copy
-	Bytes       uint64 // of these replicas, without what is copied
-	Leaderships int    // to pass to another node
-}
-
-func (w Work) toProto() *adminv1.Work {
-	return &adminv1.Work{Partitions: uint32(w.Partitions), Replicas: uint32(w.Replicas), Bytes: w.Bytes, Leaderships: uint32(w.Leaderships)}
-}
-
-// Move is a partition whose replicas are moving.
-type Move struct {
-	Stream        *cluster.Stream
-	Partition     int
-	From, To      []uint64 // the nodes that lose a replica, and those that get one
-	Bytes, Copied uint64
-	Rate          uint64 // bytes a second
-	WaitsFor      string // why it makes no progress, and what helps; may be empty
+	Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []api.Move, left api.Work)
 }
 
 // node returns an error if the cluster does not have the node that a field of a request names.
@@ -69,7 +48,7 @@ func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*a
 		return nil, err
 	}
 	_, work := to.Moves(ctx, nil, r.Node)
-	out := &adminv1.DrainNodeResponse{Work: work.toProto()}
+	out := &adminv1.DrainNodeResponse{Work: workToProto(work)}
 	sees := s.sees(ctx)
 	onlyHere := func(p cluster.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
 	for _, st := range s.cfg.Node.State().Living() {
@@ -124,7 +103,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 		return nil, err
 	}
 	_, work := to.Moves(ctx, leaving(s.cfg.Node.State(), ahead, r.Node), r.Node)
-	out := &adminv1.RemoveNodeResponse{Work: work.toProto()}
+	out := &adminv1.RemoveNodeResponse{Work: workToProto(work)}
 	if Caller(ctx).Method != "none" { // an open cluster has no certificates
 		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
 		out.RevokesCertificate = out.CertificateKeptReason == ""
@@ -158,7 +137,7 @@ func (s *Server) Rebalance(ctx context.Context, r *adminv1.RebalanceRequest) (*a
 		return nil, err
 	}
 	_, work := to.Moves(ctx, ahead, 0)
-	return &adminv1.RebalanceResponse{Work: work.toProto()}, nil
+	return &adminv1.RebalanceResponse{Work: workToProto(work)}, nil
 }
 
 // ListMoves implements adminv1.ClusterServiceServer.
@@ -180,7 +159,7 @@ func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*a
 		left.Leaderships = 0
 	}
 	sees := s.sees(ctx)
-	out := &adminv1.ListMovesResponse{Left: left.toProto()}
+	out := &adminv1.ListMovesResponse{Left: workToProto(left)}
 	for i := range moving {
 		m := &moving[i]
 		if r.Stream != "" && m.Stream.Name != r.Stream || r.From != 0 && !slices.Contains(m.From, r.From) || !sees(m.Stream) {
@@ -214,4 +193,8 @@ func of(st *cluster.Stream, moves []cluster.Move) []cluster.Move {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(moves), func(m cluster.Move) bool { return !groups[m.Group] })
+}
+
+func workToProto(w api.Work) *adminv1.Work {
+	return &adminv1.Work{Partitions: uint32(w.Partitions), Replicas: uint32(w.Replicas), Bytes: w.Bytes, Leaderships: uint32(w.Leaderships)}
 }

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -17,45 +18,11 @@ import (
 type Recoverer interface {
 	// PlanRecovery asks the replicas of a partition, and has the best one repaired from the others. It refuses a
 	// partition that can elect a leader.
-	PlanRecovery(ctx context.Context, group uint64) (*RecoveryPlan, error)
+	PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error)
 	// Recover carries out a plan, and returns the partition after it.
-	Recover(ctx context.Context, plan *RecoveryPlan) (*cluster.Partition, error)
+	Recover(ctx context.Context, plan *api.RecoveryPlan) (*cluster.Partition, error)
 	// DismissLosses is cluster.Catalog.DismissLosses.
 	DismissLosses(ctx context.Context, group uint64, losses []cluster.Loss) error
-}
-
-// RecoveryRefusedError says why a partition must not be recovered at present.
-type RecoveryRefusedError struct{ Reason string }
-
-func (e *RecoveryRefusedError) Error() string { return e.Reason }
-
-// RecoveryPlan says from which replica a partition would continue.
-type RecoveryPlan struct {
-	Partition *cluster.Partition
-	Recovery  cluster.Recovery
-	Absent    []uint64  // nodes of the partition that do not answer
-	End       uint64    // offset after the survivor's last record
-	Last      time.Time // of its last committed record; zero if it has none
-	Damaged   int       // its known corrupt ranges
-	Checking  bool      // it is still being checked, so the plan may change
-}
-
-func (p *RecoveryPlan) proto(st *cluster.Stream) *adminv1.RecoverPartitionResponse {
-	at, r := p.Partition, p.Recovery
-	out := &adminv1.RecoverPartitionResponse{Survivor: r.Node, Absent: p.Absent, EndOffset: p.End, NextOffset: p.End,
-		CorruptRanges: uint32(p.Damaged)}
-	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(at.Nodes)), func(id uint64) bool { return id == r.Node })
-	if r.Cause != "" && !st.Restoring {
-		out.NextOffset = at.ResumeOffset(r.Used, r.Cause)
-	}
-	if !p.Last.IsZero() {
-		out.LastTime = timestamppb.New(p.Last)
-	}
-	if out.Checking = p.Checking; p.Checking {
-		return out
-	}
-	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", at.Group, at.Generation, r.Server, p.End, out.NextOffset, p.Damaged)
-	return out
 }
 
 // recoverer returns the Recoverer, and the stream that a request names.
@@ -94,7 +61,7 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 	if err != nil {
 		return nil, err
 	}
-	out := plan.proto(st)
+	out := planToProto(plan, st)
 	switch {
 	case r.ValidateOnly:
 		return out, nil
@@ -158,4 +125,22 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 		}
 	}
 	return &adminv1.DismissLossesResponse{}, nil
+}
+
+func planToProto(p *api.RecoveryPlan, st *cluster.Stream) *adminv1.RecoverPartitionResponse {
+	at, r := p.Partition, p.Recovery
+	out := &adminv1.RecoverPartitionResponse{Survivor: r.Node, Absent: p.Absent, EndOffset: p.End, NextOffset: p.End,
+		CorruptRanges: uint32(p.Damaged)}
+	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(at.Nodes)), func(id uint64) bool { return id == r.Node })
+	if r.Cause != "" && !st.Restoring {
+		out.NextOffset = at.ResumeOffset(r.Used, r.Cause)
+	}
+	if !p.Last.IsZero() {
+		out.LastTime = timestamppb.New(p.Last)
+	}
+	if out.Checking = p.Checking; p.Checking {
+		return out
+	}
+	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", at.Group, at.Generation, r.Server, p.End, out.NextOffset, p.Damaged)
+	return out
 }

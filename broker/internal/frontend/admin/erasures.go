@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -23,59 +24,15 @@ import (
 type Erasures interface {
 	// Erase begins an erasure in each partition that it concerns. err can also say that some partitions have no leader. The result has the
 	// others.
-	Erase(ctx context.Context, e Erase) (begun []Erasure, err error)
+	Erase(ctx context.Context, e api.Erase) (begun []api.Erasure, err error)
 	// Erasures returns the erasures of a stream that are not finished. unknown is the partitions that have no leader at present.
-	Erasures(ctx context.Context, st *cluster.Stream) (found []Erasure, unknown []uint32)
+	Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32)
 }
 
-// Erase says which records go: those that fit all fields.
-type Erase struct {
-	ID        string
-	Stream    uint64
-	Partition *uint32     // nil: all
-	Subject   string      // a filter; empty: any
-	Key       []byte      // empty: any
-	Before    *wire.Start // nil: all that are stored
-	Check     bool        // begin nothing
-	Count     bool        // with Check: count the records
-}
-
-// Erasure is the removal of records from one partition.
-type Erasure struct {
-	ID        string
-	Partition uint32
-	Below     uint64
-
-	Records, Bytes uint64 // after Erase.Count
-	Complete       bool   // all records were counted
-
-	Replicas []ErasingReplica // that may still have the records
-	Began    int64            // Unix ms; 0: not known
-}
-
-// ErasingReplica is a replica that may still have records that are to be erased.
-type ErasingReplica struct {
-	Node      uint64
-	Reachable bool
-	Left      uint64 // bytes that it has to look at
-	Reason    string // why it does not go on
-}
-
-func (e *Erasure) proto() *adminv1.Erasure {
-	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete}
-	if e.Began != 0 {
-		out.BeginTime = timestamppb.New(time.UnixMilli(e.Began))
-	}
-	for _, r := range e.Replicas {
-		out.Replicas = append(out.Replicas, &adminv1.ErasingReplica{Node: r.Node, Reachable: r.Reachable, BytesLeft: r.Left, Reason: r.Reason})
-	}
-	return out
-}
-
-func erasuresToProto(all []Erasure) (out []*adminv1.Erasure) {
-	slices.SortStableFunc(all, func(a, b Erasure) int { return cmp.Compare(a.Partition, b.Partition) })
+func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
+	slices.SortStableFunc(all, func(a, b api.Erasure) int { return cmp.Compare(a.Partition, b.Partition) })
 	for i := range all {
-		out = append(out, all[i].proto())
+		out = append(out, erasureToProto(&all[i]))
 	}
 	return out
 }
@@ -101,9 +58,9 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	if err != nil {
 		return nil, err
 	}
-	e := Erase{ID: cmp.Or(r.RequestId, rand.Text()), Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
+	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
 	if e.Before, err = beforeOf(r); err == nil {
-		err = e.check(st)
+		err = checkErase(&e, st)
 	}
 	if err != nil {
 		return nil, err
@@ -130,7 +87,7 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 }
 
 // eraseAll calls Erase for this number of partitions.
-func eraseAll(ctx context.Context, all Erasures, e Erase, partitions int) ([]Erasure, error) {
+func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
 	begun, err := all.Erase(ctx, e)
 	switch {
 	case len(begun) >= partitions: // a node that does not answer leads none of them
@@ -142,33 +99,6 @@ func eraseAll(ctx context.Context, all Erasures, e Erase, partitions int) ([]Era
 		return nil, fmt.Errorf("nothing was erased: %w", err)
 	}
 	return nil, fmt.Errorf("the erasure has begun in %d of %d partitions; repeat the call: %w", len(begun), partitions, err)
-}
-
-// check refuses what cannot be meant.
-func (e *Erase) check(st *cluster.Stream) error {
-	captures := strings.Join(st.Subjects, " and ")
-	switch {
-	case len(e.ID) > cluster.MaxRequestID:
-		return badField("request_id", "%d bytes, limit %d: a UUID has 36", len(e.ID), cluster.MaxRequestID)
-	case e.Subject == "" && len(e.Key) == 0 && e.Before == nil:
-		return badField("subject", "say which records go: give a subject, a key or before")
-	case len(e.Key) > wire.MaxBatch:
-		return badField("key", "%d bytes: no record has such a long key", len(e.Key))
-	case e.Partition != nil && int64(*e.Partition) >= int64(len(st.Partitions)):
-		return badField("partition", "stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), *e.Partition)
-	case e.Before != nil && e.Before.From == wire.FromOffset && e.Partition == nil && len(st.Partitions) > 1:
-		return badField("offset", "stream %q has %d partitions, and each has offsets of its own: give the partition too", st.Name, len(st.Partitions))
-	}
-	if e.Subject == "" {
-		return nil
-	}
-	if err := wire.ValidFilter(e.Subject); err != nil {
-		return badField("subject", "%v", err)
-	}
-	if !consumerauth.Reaches([]string{e.Subject}, st) {
-		return badField("subject", "stream %q has no such subjects: it captures %s", st.Name, captures)
-	}
-	return nil
 }
 
 func beforeOf(r *adminv1.EraseRecordsRequest) (*wire.Start, error) {
@@ -203,4 +133,42 @@ func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresReques
 	}
 	found, unknown := all.Erasures(ctx, st)
 	return &adminv1.ListErasuresResponse{Erasures: erasuresToProto(found), UnknownPartitions: unknown}, nil
+}
+
+func erasureToProto(e *api.Erasure) *adminv1.Erasure {
+	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete}
+	if e.Began != 0 {
+		out.BeginTime = timestamppb.New(time.UnixMilli(e.Began))
+	}
+	for _, r := range e.Replicas {
+		out.Replicas = append(out.Replicas, &adminv1.ErasingReplica{Node: r.Node, Reachable: r.Reachable, BytesLeft: r.Left, Reason: r.Reason})
+	}
+	return out
+}
+
+// checkErase refuses what cannot be meant.
+func checkErase(e *api.Erase, st *cluster.Stream) error {
+	captures := strings.Join(st.Subjects, " and ")
+	switch {
+	case len(e.ID) > cluster.MaxRequestID:
+		return badField("request_id", "%d bytes, limit %d: a UUID has 36", len(e.ID), cluster.MaxRequestID)
+	case e.Subject == "" && len(e.Key) == 0 && e.Before == nil:
+		return badField("subject", "say which records go: give a subject, a key or before")
+	case len(e.Key) > wire.MaxBatch:
+		return badField("key", "%d bytes: no record has such a long key", len(e.Key))
+	case e.Partition != nil && int64(*e.Partition) >= int64(len(st.Partitions)):
+		return badField("partition", "stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), *e.Partition)
+	case e.Before != nil && e.Before.From == wire.FromOffset && e.Partition == nil && len(st.Partitions) > 1:
+		return badField("offset", "stream %q has %d partitions, and each has offsets of its own: give the partition too", st.Name, len(st.Partitions))
+	}
+	if e.Subject == "" {
+		return nil
+	}
+	if err := wire.ValidFilter(e.Subject); err != nil {
+		return badField("subject", "%v", err)
+	}
+	if !consumerauth.Reaches([]string{e.Subject}, st) {
+		return badField("subject", "stream %q has no such subjects: it captures %s", st.Name, captures)
+	}
+	return nil
 }

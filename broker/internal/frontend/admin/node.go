@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -29,7 +30,7 @@ func (s *Server) GetNode(context.Context, *adminv1.GetNodeRequest) (*adminv1.Get
 	return &adminv1.GetNodeResponse{Node: n}, nil
 }
 
-func (s *Server) settings() (Settings, error) {
+func (s *Server) settings() (api.Settings, error) {
 	if s.cfg.Settings == nil {
 		return nil, &failure{explain.NoSettings, "NO_SETTINGS", codes.FailedPrecondition, "",
 			"this node was started without a configuration to show or reload: start it with `tidewire server`"}

@@ -5,20 +5,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
-
-// Restore adds records from a backup to a partition; see RestoreRecordsRequest in proto/admin/v1.
-type Restore struct {
-	Stream    uint64 `json:"stream"`
-	Partition uint32 `json:"partition"`
-	Runs      []byte `json:"runs"`
-	End       uint64 `json:"end,omitempty"`
-	Start     uint64 `json:"start,omitempty"`
-	LostStart uint64 `json:"lost_start,omitempty"`
-	LostEnd   uint64 `json:"lost_end,omitempty"`
-}
 
 // lineageNote names the note with Stream.restore_lineage.
 const lineageNote = "restore.lineage"
@@ -33,7 +23,7 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 	case r.LostStartOffset > 0 && r.LostEndOffset <= r.LostStartOffset:
 		return nil, badField("lost_end_offset", "must be above lost_start_offset")
 	}
-	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset,
+	end, err := s.cfg.Restore(ctx, api.Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset,
 		LostStart: r.LostStartOffset, LostEnd: r.LostEndOffset})
 	if err != nil {
 		return nil, err

@@ -6,15 +6,13 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
 // ErrNoTokens refuses to make a token that no node would accept.
 var ErrNoTokens = errors.New("this node has no certificates, so it accepts no tokens: others could read them on the way")
-
-// ErrNoCA refuses to make a token for nodes that could get no certificate with it.
-var ErrNoCA = errors.New("no node that can be reached has ca.key, so nodes would get no certificate with this token")
 
 // ErrNoCertificates refuses a revocation in a node that does not know who its callers are.
 var ErrNoCertificates = errors.New("this node has no certificates, so it has none to revoke")
@@ -34,7 +32,7 @@ func accessFailure(err error) *failure {
 		return &failure{explain.Lockout, "LOCKOUT", codes.FailedPrecondition, "", err.Error()}
 	case errors.Is(err, ErrNoTokens):
 		return &failure{explain.NoTokens, "NO_TOKENS", codes.FailedPrecondition, "", err.Error()}
-	case errors.Is(err, ErrNoCA):
+	case errors.Is(err, api.ErrNoCA):
 		return &failure{explain.NoNodeCA, "NO_CA", codes.FailedPrecondition, "", err.Error()}
 	}
 	return nil
