@@ -2,32 +2,34 @@
 package nats
 
 import (
+	"context"
+	"math"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 )
 
-// The types of the server.
 type (
-	Cause         = nats.Cause
-	ConsumerState = nats.ConsumerState
-	ErasingLog    = nats.ErasingLog
-	Limits        = nats.Limits
-	Log           = nats.Log
-	Loss          = nats.Loss
-	LossLog       = nats.LossLog
-	Node          = nats.Node
-	Reader        = nats.Reader
-	Record        = nats.Record
-	Replica       = nats.Replica
-	Rights        = nats.Rights
-	Secured       = nats.Secured
-	Server        = nats.Server
+	// Cause says why the node has closed a connection.
+	Cause = nats.Cause
+	// Limits are the settings of a node that concern connections.
+	Limits = nats.Limits
+	// Reader reads the committed records of a Log, in order.
+	Reader = nats.Reader
+	// Record is one record of a Log.
+	Record = nats.Record
+	// Replica is a node with a copy of a Log.
+	Replica = nats.Replica
+	// Rights decides what a client may do.
+	Rights = nats.Rights
+	// Secured makes the TLS handshake of a connection.
+	Secured = nats.Secured
 )
 
 // The causes.
@@ -47,8 +49,35 @@ var (
 	ErrMoved = nats.ErrMoved
 )
 
+// Server serves the clients of one node.
+type Server struct {
+	*server
+	rules *streamrules.Streams
+}
+
+type server = nats.Server
+
 // New returns a server. name is what clients show as the name of the server.
-func New(node Node, name string, log *zap.Logger) *Server { return nats.New(node, name, log) }
+func New(node Node, name string, log *zap.Logger) *Server {
+	a := &adapter{Node: node, name: name, memory: memory.New(math.MaxInt64)}
+	a.rules.Memory = &a.memory.Index
+	return &Server{nats.New(a, name, log), &a.rules}
+}
+
+// StreamsChanged tells the server that streams have begun to serve, have changed, have another leader, or were deleted.
+func (s *Server) StreamsChanged() {
+	s.server.StreamsChanged()
+	s.rules.Sweep()
+}
+
+// Settle returns an error if NATS clients cannot use the stream. A Log cannot store what the rules have dropped.
+func (s *Server) Settle(st *cluster.Stream) error { return jsapi.Served(st) }
+
+// Close disconnects all clients. It first answers what they have published, until ctx ends.
+func (s *Server) Close(ctx context.Context) {
+	s.server.Close(ctx)
+	s.rules.Close()
+}
 
 // KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream.
 func KeepsWhenFull(st *cluster.Stream) bool { return streamrules.RulesOf(st).KeepsWhenFull() }

@@ -21,6 +21,7 @@ type ConsumerStore interface {
 	TakesNotes() error
 	Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error)
 	Store(name string, id uint64, p *Progress) error
+	StoreLoss(name string, id uint64, lost consumers.Range, count, told uint64) error
 	Restart(name string, id, offset uint64) (uint64, error)
 	Watch(name string, use *atomic.Pointer[Use]) (stop func())
 }

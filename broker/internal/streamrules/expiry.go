@@ -105,7 +105,7 @@ func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h 
 
 // expiresAt returns when a record expires, in Unix ms. The result changes if the record's stamp is in the future.
 func (s *Stream) expiresAt(d deadline) int64 {
-	return s.storedBy(d.offset, d.stamp, s.expiry.now) + d.ttl
+	return s.log.StoredAt(d.offset, d.stamp, s.expiry.now) + d.ttl
 }
 
 // setClock notes the time of a Look. If the clock was set back, it calculates the deadlines again.
@@ -185,7 +185,7 @@ const mostMarkers = 256
 // mark publishes some markers. It returns false if none is missing, or if it could store none.
 //
 // A marker replaces the older records of its subject. So it is stored only if no record has come since the index was up to date.
-func (s *Stream) mark(ctx context.Context, r *Rules) (some bool, err error) {
+func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool, err error) {
 	var all errgroup.Group
 	var stored atomic.Bool
 	err = s.Look(func(x *subjectindex.Index) {
@@ -196,7 +196,7 @@ func (s *Stream) mark(ctx context.Context, r *Rules) (some bool, err error) {
 				continue
 			}
 			all.Go(func() error {
-				done, err := s.publishMarker(ctx, subject, r.Markers, end)
+				done, err := s.publishMarker(ctx, publish, subject, r.Markers, end)
 				stored.CompareAndSwap(false, done)
 				return err
 			})
@@ -209,14 +209,14 @@ func (s *Stream) mark(ctx context.Context, r *Rules) (some bool, err error) {
 	return stored.Load(), err
 }
 
-func (s *Stream) publishMarker(ctx context.Context, subject string, ttl time.Duration, end uint64) (stored bool, err error) {
+func (s *Stream) publishMarker(ctx context.Context, publish Publish, subject string, ttl time.Duration, end uint64) (stored bool, err error) {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
-	now, _ := s.now()
+	now, _ := s.log.Now()
 	headers := []wire.Header{{Name: []byte(markerHeader), Value: []byte("MaxAge")}, {Name: []byte(TTLHeader), Value: []byte(ttl.Truncate(time.Second).String())},
 		{Name: []byte(RollupHeader), Value: []byte("sub")}}
 	if err := b.Append(subject, nil, nil, headers, now.UnixMilli()); err != nil {
 		return false, err
 	}
-	return s.store.Publish(ctx, b.Finish(0, false), end)
+	return publish(ctx, b.Finish(0, false), end)
 }

@@ -31,7 +31,7 @@ func needed(x *subjectindex.Index, all []Consumer, offset uint64) bool {
 
 // heeds reports whether records go that no consumer wants. A mirror may not have its consumers yet.
 func (s *Stream) heeds(r *Rules) bool {
-	return r.Policy == Interest && r.Stores() && !r.stream.Restoring && s.store != nil
+	return r.Policy == Interest && r.Stores() && !r.stream.Restoring
 }
 
 // learnInterest prepares for records that are committed by now. The caller holds Mu.
@@ -41,7 +41,7 @@ func (s *Stream) learnInterest(r *Rules) {
 		*i = interest{late: true}
 		return
 	}
-	if i.present = s.store.Consumers(); i.reviewed == nil {
+	if i.present = s.log.Consumers(); i.reviewed == nil {
 		i.reviewed = make(map[uint64]Consumer)
 	}
 	for _, c := range i.present {
@@ -62,7 +62,7 @@ func (s *Stream) reviewInterest() error {
 		return nil
 	}
 	return s.Look(func(x *subjectindex.Index) {
-		now, i := s.store.Consumers(), &s.interest
+		now, i := s.log.Consumers(), &s.interest
 		review := func(from, to uint64, of *Consumer) {
 			for at := range x.In(from, to) {
 				if of.matches(x.Names[x.At(at)].Name) && !needed(x, now, at) {
@@ -107,7 +107,7 @@ func (s *Stream) ConsumersChange() error {
 // the two, nobody would look at the records of a work queue again. If two consumers each leave a record to the other, Tend removes it.
 func (s *Stream) Acknowledged(consumer string, records []uint64, save func() error) error {
 	r := s.Rules()
-	if !r.Consumed() || s.store == nil || len(records) == 0 {
+	if !r.Consumed() || len(records) == 0 {
 		return save()
 	}
 	if err := s.release(r, consumer, slices.Sorted(slices.Values(records))); err != nil {
@@ -120,7 +120,7 @@ func (s *Stream) Acknowledged(consumer string, records []uint64, save func() err
 func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 	var others []Consumer
 	if r.Policy == Interest {
-		others = slices.DeleteFunc(s.store.Consumers(), func(c Consumer) bool { return c.Name == consumer })
+		others = slices.DeleteFunc(s.log.Consumers(), func(c Consumer) bool { return c.Name == consumer })
 	}
 	var gone []uint64
 	err := s.Look(func(x *subjectindex.Index) {
@@ -133,5 +133,5 @@ func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 	if err != nil || len(gone) == 0 {
 		return err
 	}
-	return s.Remove(offsets.Of(gone...), s.store.Remove)
+	return s.Remove(offsets.Of(gone...), s.log.Remove)
 }

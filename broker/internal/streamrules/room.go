@@ -33,7 +33,7 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 		if err := s.Look(func(x *subjectindex.Index) { full = way.refusal(r, x, subject, uint64(size), rollsUp) }); err != nil {
 			return nil, err
 		}
-		if full != nil && (!s.heeds(r) || (&interest{present: s.store.Consumers()}).matches(subject)) { // otherwise it needs no room
+		if full != nil && (!s.heeds(r) || (&interest{present: s.log.Consumers()}).matches(subject)) { // otherwise it needs no room
 			return nil, full
 		}
 	}

@@ -2,10 +2,8 @@ package streamrules
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/internal/offsets"
 )
@@ -32,13 +30,13 @@ func (s *Stream) Removable() bool {
 }
 
 func (s *Stream) storesLocked(r *Rules) bool {
-	return s.store != nil && r.Stores() && !s.keyed && s.store.Removes()
+	return r.Stores() && !s.keyed && s.log.Removes()
 }
 
 // dropped returns what may be stored now. Records that are too old are in it only with aged: they stay too old for as long as the rules stay.
 func (s *Stream) dropped(aged bool) (d dropped, err error) {
 	r := s.Rules()
-	_, trusted := s.now()
+	_, trusted := s.log.Now()
 	err = s.Look(func(x *subjectindex.Index) {
 		if !s.storesLocked(r) {
 			return
@@ -56,7 +54,7 @@ func (s *Stream) dropped(aged bool) (d dropped, err error) {
 // save stores d. remove is Store.Remove, or does the same for a client.
 func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 	if start, _, _ := s.log.Bounds(); d.below > start {
-		err = s.store.MoveStart(d.below)
+		err = s.log.MoveStart(d.below)
 	}
 	if err == nil {
 		err = remove(d.records)
@@ -78,7 +76,7 @@ func (s *Stream) StoreDropped() error {
 	if err != nil {
 		return err
 	}
-	return s.save(d, s.store.Remove)
+	return s.save(d, s.log.Remove)
 }
 
 // Remove has remove take records from the log, together with those that the rules have dropped.
@@ -99,25 +97,25 @@ const tendPause = 100 * time.Millisecond
 
 // Due reports whether Tend may have something to do.
 func (s *Stream) Due() bool {
+	if !s.log.Leads() {
+		return false
+	}
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	r := s.Rules()
-	return s.store != nil && (r.Tended() || s.due && r.Stores())
+	return r.Tended() || s.due && r.Stores()
 }
 
 // Tend publishes markers, stores what the rules have dropped, and frees the disk. It goes on while records expire within TendEvery. Only one
 // goroutine at a time may call it.
-func (s *Stream) Tend(ctx context.Context) error {
+func (s *Stream) Tend(ctx context.Context, publish Publish) error {
 	for s.log.Leads() {
 		r := s.Rules()
-		if err := s.tend(ctx, r); err != nil {
-			if _, full := errors.AsType[*memory.FullError](err); full && !r.KeepsWhenFull() && !r.Consumed() { // otherwise the disk would fill
-				s.store.Retain()
-			}
+		if err := s.tend(ctx, publish, r); err != nil {
 			return err
 		}
 		next := s.nextExpiry(r)
-		now, _ := s.now()
+		now, _ := s.log.Now()
 		wait := time.UnixMilli(next).Sub(now)
 		if next == 0 || wait > TendEvery {
 			break
@@ -131,17 +129,17 @@ func (s *Stream) Tend(ctx context.Context) error {
 	return nil
 }
 
-func (s *Stream) tend(ctx context.Context, r *Rules) error {
+func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 	for again := r.Markers > 0; again; {
 		var err error
-		if again, err = s.mark(ctx, r); err != nil {
+		if again, err = s.mark(ctx, publish, r); err != nil {
 			return err
 		}
 	}
 	if err := s.reviewInterest(); err != nil {
 		return err
 	}
-	_, trusted := s.now()
+	_, trusted := s.log.Now()
 	var due, unmarked bool
 	var lost, oldest uint64
 	err := s.Look(func(x *subjectindex.Index) {
@@ -157,9 +155,9 @@ func (s *Stream) tend(ctx context.Context, r *Rules) error {
 		return err
 	}
 	if due {
-		if err := s.Remove(nil, s.store.Remove); err != nil {
+		if err := s.Remove(nil, s.log.Remove); err != nil {
 			return err
 		}
 	}
-	return s.store.Free(lost, oldest)
+	return s.log.Free(lost, oldest)
 }

@@ -17,8 +17,9 @@ const RollupHeader = "Nats-Rollup"
 
 // Stream knows which records a stream holds. It is safe for concurrent use.
 type Stream struct {
-	log    Log
-	store  Store // nil: nothing is stored
+	log    Store
+	term   uint64 // Store.Term when it was opened
+	closed atomic.Bool
 	memory *memory.Account
 	rules  atomic.Pointer[Rules]
 
@@ -29,7 +30,6 @@ type Stream struct {
 	reader   Reader     // nil: the index was never needed
 	stop     func()     // ends FollowRemovals
 	erasures uint64     // Store.Erasures when the index last had all of them
-	closed   bool
 
 	Mu       sync.Mutex          // guards the fields below
 	Index    *subjectindex.Index // only Look brings it up to date
@@ -48,22 +48,20 @@ type Stream struct {
 	room room
 }
 
-// Open returns a Stream, which reads nothing yet. store may be nil. memory counts its index. The caller closes the Stream.
-func Open(log Log, store Store, account *memory.Account) *Stream {
-	return &Stream{log: log, store: store, memory: account, Index: subjectindex.New(0, int(log.Stream().KeepLatest))}
-}
-
-// Close releases what the Stream holds.
-func (s *Stream) Close() {
+// close ends a read that is under way, and releases what the Stream holds.
+func (s *Stream) close() {
+	s.closed.Store(true)
 	s.reading.Lock()
 	defer s.reading.Unlock()
 	s.memory.Close()
-	if s.reader != nil && !s.closed {
+	if s.reader != nil {
 		s.reader.Close()
 		s.stop()
 	}
-	s.closed = true
 }
+
+// Stale reports whether the replica is gone, or was elected since the Stream was opened. Streams.Of then opens another one.
+func (s *Stream) Stale() bool { return s.log.Gone() || s.log.Term() != s.term }
 
 // Rules returns the present rules. It parses them only after they have changed.
 func (s *Stream) Rules() *Rules {
@@ -89,24 +87,10 @@ func (s *Stream) LastTime() int64 {
 	return s.lastTime
 }
 
-func (s *Stream) now() (now time.Time, trusted bool) {
-	if s.store == nil {
-		return time.Now(), false
-	}
-	return s.store.Now()
-}
-
 // StoredAt returns when the age of a record begins, in Unix ms. stamp is Record.Stored.
 func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
-	now, _ := s.now()
-	return s.storedBy(offset, stamp, now.UnixMilli())
-}
-
-func (s *Stream) storedBy(offset uint64, stamp, now int64) int64 {
-	if s.store == nil {
-		return stamp
-	}
-	return s.store.StoredAt(offset, stamp, now)
+	now, _ := s.log.Now()
+	return s.log.StoredAt(offset, stamp, now.UnixMilli())
 }
 
 // bounds returns the offsets of the log's first record, of the first one that is not too old, and after the last one.
@@ -114,9 +98,7 @@ func (s *Stream) bounds(r *Rules, now time.Time) (start, young, end uint64, err 
 	start, end, _ = s.log.Bounds()
 	if r.limits.MaxAge > 0 {
 		young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
-		if s.store != nil {
-			young = max(young, s.store.AgedBelow(r.limits.MaxAge))
-		}
+		young = max(young, s.log.AgedBelow(r.limits.MaxAge))
 	}
 	return start, max(start, min(young, end)), end, err
 }
@@ -125,7 +107,7 @@ func (s *Stream) bounds(r *Rules, now time.Time) (start, young, end uint64, err 
 // dropped records.
 func (s *Stream) Estimate() (first, end uint64, err error) {
 	r := s.Rules()
-	now, _ := s.now()
+	now, _ := s.log.Now()
 	_, first, end, err = s.bounds(r, now)
 	if most := r.limits.MaxRecords; most > 0 && end-first > most && !r.KeepsWhenFull() {
 		first = end - most
@@ -133,7 +115,7 @@ func (s *Stream) Estimate() (first, end uint64, err error) {
 	return first, end, err
 }
 
-// ErrClosed is the error of a Stream after Close.
+// ErrClosed is the error of a Stream that Streams has closed.
 var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "the stream has moved or was deleted: try again"}
 
 // Look calls f with the index, which knows all committed records that the stream holds. f must not block.
@@ -142,11 +124,11 @@ var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 func (s *Stream) Look(f func(*subjectindex.Index)) error {
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	if s.closed {
+	if s.closed.Load() {
 		return ErrClosed
 	}
 	r, x := s.Rules(), s.Index
-	now, _ := s.now()
+	now, _ := s.log.Now()
 	start, young, end, err := s.bounds(r, now)
 	if err != nil {
 		return err
@@ -180,10 +162,7 @@ func (s *Stream) size() int64 { return s.Index.Size() + s.expiry.size() }
 // begin prepares the index for new records.
 func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	if s.reader == nil {
-		s.reader, s.stop = s.log.Reader(start), func() {}
-		if s.store != nil {
-			s.erasures, s.stop = s.store.Erasures(), s.store.FollowRemovals(s.noteRemoved)
-		}
+		s.reader, s.erasures, s.stop = s.log.Reader(start), s.log.Erasures(), s.log.FollowRemovals(s.noteRemoved)
 	}
 	s.removed.Lock()
 	removed := s.removed.Set
@@ -193,7 +172,7 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	x := s.Index
-	x.NoteDropped(r.set && s.store != nil && !s.keyed)
+	x.NoteDropped(r.set && !s.keyed)
 	for _, gone := range removed {
 		x.Stored(gone)
 	}
@@ -256,6 +235,9 @@ func (s *Stream) read(r *Rules, end uint64) error {
 		return err
 	}
 	for x.Next < end {
+		if s.closed.Load() {
+			return ErrClosed
+		}
 		if err := step(); err != nil {
 			return err
 		}
@@ -266,7 +248,7 @@ func (s *Stream) read(r *Rules, end uint64) error {
 // add adds a record, and drops what the rules drop then.
 func (s *Stream) add(r *Rules, rec *Record) {
 	x := s.Index
-	s.expire(r, min(s.storedBy(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
+	s.expire(r, min(s.log.StoredAt(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
 	s.lastTime = rec.Stored
 	h := headersOf(rec)
 	if r.stream.KeepLatest > 0 && len(rec.Key) > 0 && !s.keyed {
@@ -358,10 +340,10 @@ func (s *Stream) thin(r *Rules) {
 
 // forgetErased reads the log again if records were erased, and hides those that it lacks.
 func (s *Stream) forgetErased() error {
-	if s.store == nil || s.store.Erasures() == s.erasures {
+	if s.log.Erasures() == s.erasures {
 		return nil
 	}
-	x, erasures := s.Index, s.store.Erasures()
+	x, erasures := s.Index, s.log.Erasures()
 	s.Mu.Lock()
 	at := x.Oldest()
 	s.Mu.Unlock()

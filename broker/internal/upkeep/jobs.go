@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -24,8 +25,7 @@ type Jobs struct {
 	peers     *peer.Peers
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
-
-	Settle func(*cluster.Stream) error // streamrules.Stream.StoreDropped, for a stream that this node leads
+	rules     streamrules.Streams
 
 	Reconfigured chan struct{} // tells Run that its interval may have changed
 }
@@ -33,6 +33,7 @@ type Jobs struct {
 // New returns the Jobs of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers) *Jobs {
 	jb := &Jobs{Env: nodeEnv, disk: dk, peers: ps, replicas: rs, consumers: cs}
+	jb.rules.Memory = &jb.Memory.Index
 	jb.Reconfigured = make(chan struct{}, 1)
 	peer.Handle(jb.peers, peer.AskErase, func(ctx context.Context, r eraseRequest) (eraseAnswer, error) {
 		a, err := jb.eraseHere(ctx, r)

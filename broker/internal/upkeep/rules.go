@@ -3,7 +3,11 @@ package upkeep
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -54,10 +58,60 @@ func (jb *Jobs) Free(p *replica.Partition, lost, oldest uint64) error {
 	return jb.MoveStart(p, to)
 }
 
-// RetainOnDisk applies the limits by size and number as for other streams, if the node has no memory to count what a stream holds.
-func (jb *Jobs) RetainOnDisk(p *replica.Partition) {
-	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && jb.disk.MayDelete() {
-		jb.retainLocal(p, sizeLimits(st.Retention))
+// Publish is streamrules.Publish for any partition that this node leads.
+type Publish func(ctx context.Context, p *replica.Partition, batch []byte, end uint64) (stored bool, err error)
+
+// TendStreams has the streams that this node leads store what their rules drop, until the node stops.
+func (jb *Jobs) TendStreams(publish Publish) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer jb.rules.Close()
+	var catalog *cluster.State
+	var tended []*cluster.Stream
+	var busy sync.Map // has the streams that a goroutine tends
+	for range jb.Every(streamrules.TendEvery) {
+		if now := jb.Catalog.State(); now != catalog {
+			catalog = now
+			tended = slices.DeleteFunc(slices.Clone(now.Living()), func(st *cluster.Stream) bool { return !streamrules.RulesOf(st).Tended() })
+		}
+		for _, st := range tended {
+			if p, err := jb.replicas.FindLed(st.ID, 0); err == nil {
+				jb.LogOf(p).Rules()
+			}
+		}
+		for id, s := range jb.rules.Sweep() {
+			p, err := jb.replicas.Find(id, 0)
+			if err != nil || !s.Due() {
+				continue
+			}
+			if _, is := busy.LoadOrStore(s, nil); !is {
+				running.Go(func() {
+					defer busy.Delete(s)
+					jb.tend(p, s, publish)
+				})
+			}
+		}
+	}
+}
+
+// tend calls Tend until that succeeds or is not needed any more. It logs the first failure.
+func (jb *Jobs) tend(p *replica.Partition, s *streamrules.Stream, publish Publish) {
+	for first := true; s.Due(); first = false {
+		err := s.Tend(jb.Ctx, func(ctx context.Context, batch []byte, end uint64) (bool, error) { return publish(ctx, p, batch, end) })
+		if err == nil || s.Stale() || !p.Leads() || jb.Ctx.Err() != nil {
+			return
+		}
+		if first {
+			jb.Log.Warn("a stream cannot store which messages it has dropped; the node will try again",
+				zap.String("stream", p.Stream().Name), zap.Error(err))
+		}
+		// Without an index the disk would fill, so the limits apply to whole segments, as in other streams.
+		if _, full := errors.AsType[*memory.FullError](err); full && !s.Rules().KeepsWhenFull() && !s.Rules().Consumed() {
+			if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && jb.disk.MayDelete() {
+				jb.retainLocal(p, sizeLimits(st.Retention))
+			}
+		}
+		jb.Pause(streamrules.TendEvery)
 	}
 }
 
@@ -66,7 +120,13 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 	if st == nil || !streamrules.RulesOf(st).Stores() {
 		return nil
 	}
-	err := jb.Settle(st)
+	if jb.Clustered && !jb.CaughtUp.Load() {
+		return errMayNotDelete
+	}
+	p, err := jb.replicas.Find(st.ID, 0)
+	if err == nil {
+		err = jb.LogOf(p).Rules().StoreDropped()
+	}
 	if _, full := errors.AsType[*memory.FullError](err); full { // no client can see what the stream holds
 		return nil
 	}

@@ -17,6 +17,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -37,8 +39,12 @@ type fakeNode struct {
 	may      func(action auth.Action, subjects []string) error
 }
 
-func (n *fakeNode) Memory() *memory.Memory { return memory.New(cmp.Or(n.memory, 1<<30)) }
-func (n *fakeNode) Limits() Limits         { return n.limits }
+func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
+	return memory.New(cmp.Or(n.memory, 1<<30)), new(roster.Roster), new(quota.Book)
+}
+func (n *fakeNode) Announced() (_, _, _ string) { return "", "", "" }
+func (n *fakeNode) Outside(net.Addr) bool       { return false }
+func (n *fakeNode) Limits() Limits              { return n.limits }
 func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most

@@ -40,7 +40,7 @@ type consumer struct {
 	reader     Reader
 	ahead      []*record         // was read and not delivered yet; ascending
 	through    uint64            // where the reader is: it has passed all records below this offset, and no others
-	erasures   uint64            // ErasingLog.Erasures when ahead was read
+	erasures   uint64            // Log.Erasures when ahead was read
 	lost       subjectindex.Loss // the last records that the reader found lost
 	retry      time.Time         // it delivers nothing before; zero: it does not wait
 	waiting    []*pull
@@ -171,7 +171,7 @@ func (k *consumer) errEnded() error {
 // serve delivers what can be delivered now, and returns when there is something to do by itself.
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
-	if s := k.stream; s.log.Gone() || !s.log.Leads() || s.followed.Load() || k.id.Load() == 0 && s.config().Retention != "limits" {
+	if s := k.stream; s.held.Stale() || !s.log.Leads() || s.followed.Load() || k.id.Load() == 0 && s.config().Retention != "limits" {
 		k.over = true
 		return now
 	}
@@ -313,11 +313,8 @@ func (k *consumer) single(offset uint64) (r *record, err error) {
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
 // gone.
 func (k *consumer) read(offset uint64) (*record, error) {
-	erasing, erases := k.stream.log.(ErasingLog)
-	if erases {
-		if now := erasing.Erasures(); now != k.erasures { // what was read ahead may be erased
-			k.erasures, k.ahead = now, nil
-		}
+	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
+		k.erasures, k.ahead = now, nil
 	}
 	if offset >= k.lost.Start && offset < k.lost.End {
 		return nil, ErrLost
@@ -336,7 +333,7 @@ func (k *consumer) read(offset uint64) (*record, error) {
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
-	if erases && r.ttl > 0 && k.storedAt(r).UnixMilli()+r.ttl <= erasing.ExpiryTime() { // the log says what is left of it
+	if r.ttl > 0 && k.storedAt(r).UnixMilli()+r.ttl <= k.stream.log.ExpiryTime() { // the log says what is left of it
 		return k.single(offset)
 	}
 	return r, nil

@@ -97,8 +97,8 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	cs := s.kept()
 	state := cs.State(name)
 	known := cs.Settings(name, state)
-	if log, lags := s.log.(laggingLog); lags && state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
-		if log.CatchUp(s.server.ctx) != nil {
+	if state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
+		if s.log.CatchUp(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
 		known = cs.Settings(name, state)
@@ -143,7 +143,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 			<-k.stopped
 		}
 	}
-	_ = opened.held.ConsumersChange() // tendStreams tries again
+	_ = opened.held.ConsumersChange() // Tend tries again
 }
 
 // purged tells the consumers that run of a purge, which the index knows.
@@ -306,7 +306,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 		return nil, errNameInUse
 	}
 	k, err := s.start(known, state, keep, position)
-	q.acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
+	q.acting().Acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
 	return k, err
 }
 
@@ -330,7 +330,7 @@ func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) e
 // changed writes the change of a stored consumer to the audit log, and returns its error.
 func (q *call) changed(k *consumer, what string, err error) error {
 	if k.id.Load() != 0 {
-		q.acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
+		q.acting().Acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
 	}
 	return err
 }
@@ -493,13 +493,8 @@ func (s *stream) names(*cluster.Stream) []string {
 
 // countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
 func (s *Server) countConsumers(ctx context.Context, st *cluster.Stream) int {
-	node, counts := s.node.(interface {
-		CountConsumers(context.Context, *cluster.Stream) (int, error)
-	})
-	if counts {
-		if n, err := node.CountConsumers(ctx, st); err == nil {
-			return n
-		}
+	if n, err := s.node.CountConsumers(ctx, st); err == nil {
+		return n
 	}
 	return len(jsapi.KeptConsumers(st))
 }

@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -11,11 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// storingNode is a Node that stores its own messages. A stream takes only one of those with the same id.
-type storingNode interface {
-	StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) error
-}
 
 // advisory waits until the stream that captures it has stored it.
 type advisory struct {
@@ -27,18 +21,14 @@ func (s *Server) tellSubscribers(e *jsapi.Event) {
 	s.router.deliver(&message{subject: []byte(e.Subject), data: e.JSON()})
 }
 
-// captures returns the node if a stream stores the event; otherwise nil.
-func (s *Server) captures(e *jsapi.Event) storingNode {
-	if !protocol.Stored([]byte(e.Subject)) || s.node.Catalog().StreamOf(e.Subject) == nil || wire.ValidSubject(e.Subject) != nil {
-		return nil
-	}
-	node, _ := s.node.(storingNode)
-	return node
+// captures reports whether a stream stores the event.
+func (s *Server) captures(e *jsapi.Event) bool {
+	return protocol.Stored([]byte(e.Subject)) && s.node.Catalog().StreamOf(e.Subject) != nil && wire.ValidSubject(e.Subject) == nil
 }
 
 // announce publishes an advisory, and calls then. If a stream captures the advisory, it calls then only after the stream has stored it.
 func (k *consumer) announce(e *jsapi.Event, then func()) {
-	if k.stream.server.captures(e) == nil {
+	if !k.stream.server.captures(e) {
 		k.stream.server.tellSubscribers(e)
 		then()
 	} else if k.advisories = append(k.advisories, advisory{e, then}); len(k.advisories) == 1 {
@@ -78,12 +68,11 @@ func (k *consumer) storeAdvisory() {
 }
 
 func (s *Server) publishEvent(e *jsapi.Event, id wire.ID) error {
-	node := s.captures(e)
-	if node == nil {
-		s.tellSubscribers(e)
-		return nil
-	}
 	ctx, cancel := s.bounded()
 	defer cancel()
-	return node.StoreEvent(ctx, e.Subject, e.JSON(), id)
+	stored, err := s.node.StoreEvent(ctx, e.Subject, e.JSON(), id)
+	if !stored && err == nil {
+		s.tellSubscribers(e)
+	}
+	return err
 }

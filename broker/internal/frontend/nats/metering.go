@@ -55,12 +55,7 @@ func (c *conn) notSilent() {
 func (c *conn) reserveConsumer(name string) (made func(), err error) {
 	ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
 	defer cancel()
-	if node, counts := c.acting().(interface {
-		Reserve(context.Context, auth.Limit, string) (func(), error)
-	}); counts {
-		return node.Reserve(ctx, auth.Consumers, name)
-	}
-	return func() {}, nil
+	return c.acting().Reserve(ctx, auth.Consumers, name)
 }
 
 // startCounted starts a new consumer. One that the cluster does not keep ends soon after its client, so it counts as a subscription.

@@ -6,13 +6,21 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Node is what the listener needs of its node. Its methods are safe for concurrent use.
+// Node is what the server needs of its node. Its methods are safe for concurrent use.
 type Node interface {
+	discovery.Node
+	// Shared returns what the server shares with the other front ends. The server calls it once.
+	Shared() (*memory.Memory, *roster.Roster, *quota.Book)
 	// Limits returns the limits that hold at present.
 	Limits() Limits
 	// Unsent tells the node that more bytes wait for clients, or fewer, and returns how many may wait for one of them.
@@ -24,10 +32,16 @@ type Node interface {
 
 	// Catalog returns the streams.
 	Catalog() *cluster.State
-	// CreateStream, UpdateStream and DeleteStream change a stream. They return when this node serves the change.
-	CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error)
-	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error)
-	DeleteStream(ctx context.Context, name string) error
+	// As returns the node for one request of a client.
+	As(id auth.Identity) Caller
+	// Note changes the notes of a stream that have the settings of consumers.
+	Note(ctx context.Context, stream string, notes cluster.Notes) (*cluster.Stream, error)
+	// Replicas returns the nodes that have a stream. Only its leader knows their lag.
+	Replicas(st *cluster.Stream) []Replica
+	// CountConsumers asks the leader of a stream how many consumers NATS clients have stored there.
+	CountConsumers(ctx context.Context, st *cluster.Stream) (int, error)
+	// StoreEvent stores a message of the node, once for each id. It returns false if no stream captures the subject.
+	StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) (stored bool, err error)
 	// Log returns this node's replica of a partition. Error: ErrStarting if it is about to serve.
 	Log(stream uint64, partition uint32) (Log, error)
 	// Spread waits for a moment until the other nodes know the catalog as this one does.
@@ -55,6 +69,28 @@ type Node interface {
 	// Rights returns a function that returns an error if the client may not do something; nil if every client may do everything. Only one goroutine at
 	// a time may call it.
 	Rights(id auth.Identity) Rights
+	// LastingRights is Rights for the creator of a push consumer. They end with its token, and refusals are not audited.
+	LastingRights(id auth.Identity) Rights
+}
+
+// Caller is a Node for one client. It authorizes each change, and writes it to the audit log. It is not safe for
+// concurrent use.
+type Caller interface {
+	// CreateStream, UpdateStream and DeleteStream change a stream. They return when this node serves the change.
+	CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error)
+	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error)
+	DeleteStream(ctx context.Context, name string) error
+	// Erase deletes the records below an offset whose subject matches the filter. An empty filter matches all.
+	Erase(stream uint64, filter string, below uint64) error
+	// Remove takes records from all readers. filter has the subjects that the client has named, if any. details are for
+	// the audit log. With erase, the records also leave the disks without delay.
+	Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error
+	// Reserve finds room in the client's quotas; see engine.Caller.Reserve.
+	Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error)
+	// Acted writes an act that the node does not see to the audit log.
+	Acted(action auth.Action, resource, details string, err error)
+	// Sees returns a function that reports whether a list shows a stream to the client.
+	Sees() func(*cluster.Stream) bool
 }
 
 // Rights decides what a client may do. resource is the name of a stream, or empty.

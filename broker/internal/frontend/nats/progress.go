@@ -10,50 +10,18 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
 )
-
-// ConsumerState is what the cluster remembers of a durable consumer.
-type ConsumerState struct {
-	ID   uint64   // another one after somebody has moved the consumer
-	From uint64   // it has finished with all records below this offset
-	Open []uint64 // offsets that it has not finished with, between From and To
-	To   uint64   // no later record was finished
-
-	Untold Loss // records that retention has deleted, and of which no client knows; without Count
-}
-
-// Loss is Count records in [Start, End) that retention has deleted before a consumer came to them.
-type Loss struct{ Start, End, Count uint64 }
-
-// LossLog is a Log that remembers what durable consumers have lost.
-type LossLog interface {
-	// Lose finishes all records below lost.End and counts the loss. It also notes that a client knows of the losses below told.
-	Lose(name string, id uint64, lost Loss, told uint64) error
-}
 
 // ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
 var ErrMoved = external.ErrMoved
 
 // keptIn returns the stored consumers of a stream.
 func (s *Server) keptIn(log Log) kept.Consumers {
-	cs := kept.Consumers{Log: log}
-	if keeping, ok := log.(interface{ Keeper() external.ConsumerStore }); ok {
-		cs.Engine = keeping.Keeper()
-	}
-	cs.Stored = func(name string) (external.Stored, bool) {
-		c, ok := log.Consumer(name)
-		return external.Stored{ID: c.ID, From: c.From, To: c.To, Open: c.Open, Untold: consumers.Range{Start: c.Untold.Start, End: c.Untold.End}}, ok
-	}
-	if losses, ok := log.(LossLog); ok {
-		cs.Lose = func(name string, id uint64, p *external.Progress) error {
-			return losses.Lose(name, id, Loss(p.Lost), p.Told)
-		}
-	}
+	cs := kept.Consumers{Log: log, Engine: log.ConsumerStore()}
 	cs.Change = func(notes cluster.Notes) error {
 		ctx, cancel := s.bounded()
 		defer cancel()
-		_, err := s.node.UpdateStream(ctx, log.Stream().Name, cluster.StreamUpdate{Notes: notes})
+		_, err := s.node.Note(ctx, log.Stream().Name, notes)
 		return err
 	}
 	return cs

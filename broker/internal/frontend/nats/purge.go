@@ -12,31 +12,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// removingLog is the Log of a client that can remove single records.
-type removingLog interface {
-	// RemoveAs takes records from all readers. The client has named subjects with filter, if it is set. what is for the audit log. With erase,
-	// the records also leave the disks without delay.
-	RemoveAs(filter, what string, records offsets.Set, erase bool) error
-}
-
-// erasing returns the stream that a request names and the log of the client, if the client may erase records with the filter.
-func (q *call) erasing(filter string) (*stream, Log, error) {
+// erasing returns the stream that a request names, if the client may erase records with the filter.
+func (q *call) erasing(filter string) (*stream, error) {
 	st, err := q.known()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if err := q.mayUse(auth.EraseRecords, st.Name, st, filter); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if st.Sealed {
-		return nil, nil, jsapi.ErrSealed
+		return nil, jsapi.ErrSealed
 	}
-	s, err := q.server.openStream(st)
-	if err != nil {
-		return nil, nil, err
-	}
-	log, err := q.acting().Log(st.ID, 0)
-	return s, log, err
+	return q.server.openStream(st)
 }
 
 // mayUse returns an error unless the client has a right for the subjects of a stream that match a filter; for all, if the filter is empty.
@@ -55,13 +43,12 @@ func (q *call) deleteMessage() (any, error) {
 	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
-	s, log, err := q.erasing("")
+	s, err := q.erasing("")
 	if err != nil {
 		return nil, err
 	}
-	removing, removes := log.(removingLog)
-	if s.config().DenyDelete || !removes {
-		return nil, jsapi.Refuse(500, 10057, "message delete not permitted")
+	if s.config().DenyDelete {
+		return nil, jsapi.ErrNoDelete
 	}
 	var missing error
 	err = s.held.Look(func(x *subjectindex.Index) {
@@ -78,7 +65,7 @@ func (q *call) deleteMessage() (any, error) {
 		return nil, jsapi.Refuse(500, 10057, "Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
 	}
 	return jsapi.Success{Success: true}, s.held.Remove(offsets.Of(r.Seq-1), func(all offsets.Set) error {
-		return removing.RemoveAs("", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
+		return q.acting().Remove(s.log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
 	})
 }
 
@@ -90,14 +77,14 @@ func (q *call) purgeStream() (any, error) {
 	if r.Seq > 0 && r.Keep > 0 {
 		return nil, jsapi.Refuse(400, 10003, "a purge has either seq or keep")
 	}
-	s, log, err := q.erasing(r.Filter)
+	s, err := q.erasing(r.Filter)
 	if err != nil {
 		return nil, err
 	}
 	if s.config().DenyPurge {
 		return nil, jsapi.Refuse(500, 10110, "stream purge not permitted")
 	}
-	purged, err := s.purge(log, &r)
+	purged, err := s.purge(q.acting(), &r)
 	if err == nil {
 		s.purged(r.Filter)
 	}
@@ -107,8 +94,8 @@ func (q *call) purgeStream() (any, error) {
 	}{err == nil, purged}, err
 }
 
-// purge deletes messages, and returns how many there were. log is that of the client.
-func (s *stream) purge(log Log, r *jsapi.PurgeRequest) (purged uint64, err error) {
+// purge deletes messages, and returns how many there were.
+func (s *stream) purge(by Caller, r *jsapi.PurgeRequest) (purged uint64, err error) {
 	var below uint64
 	var matching []uint64
 	err = s.held.Look(func(x *subjectindex.Index) {
@@ -127,17 +114,14 @@ func (s *stream) purge(log Log, r *jsapi.PurgeRequest) (purged uint64, err error
 			below, matching = matching[purged], matching[:purged]
 		}
 	})
-	removing, removes := log.(removingLog)
 	switch { // also if purged is 0: the disks may have records that NATS clients do not see
 	case err != nil:
-	case r.Filter == "":
-		err = log.DeleteBelow(below)
-	case removes && s.held.Stores():
+	case r.Filter != "" && s.held.Stores():
 		err = s.held.Remove(offsets.Of(matching...), func(all offsets.Set) error {
-			return removing.RemoveAs(r.Filter, fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below), all, true)
+			return by.Remove(s.log.Stream().ID, r.Filter, fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below), all, true)
 		})
 	default:
-		err = log.Erase(r.Filter, below)
+		err = by.Erase(s.log.Stream().ID, r.Filter, below)
 	}
 	if err != nil {
 		return 0, err

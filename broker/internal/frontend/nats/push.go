@@ -48,10 +48,7 @@ func (s *Server) lastingRights(maker *auth.Identity) Rights {
 	if maker == nil {
 		return nil
 	}
-	if node, ok := s.node.(interface{ LastingRights(auth.Identity) Rights }); ok {
-		return node.LastingRights(*maker)
-	}
-	return s.node.Rights(*maker)
+	return s.node.LastingRights(*maker)
 }
 
 // halts reports whether the maker of the consumer lacks a right.

@@ -104,3 +104,10 @@ func (s *subscription) withheld() {
 		s.conn.say(protocol.Violation("Subscription", "a consumer has records for "+s.filter+" that this client may not read"))
 	}
 }
+
+// acting returns the node as this client.
+func (c *conn) acting() Caller {
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	return c.server.node.As(c.identity)
+}

@@ -48,7 +48,6 @@ type Server struct {
 
 	mesh       mesh
 	tails      tails
-	tended     tended
 	publishers publishers.Pool
 
 	mu      sync.Mutex // guards the fields below
@@ -63,7 +62,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
-	s.memory, s.roster, s.usage = memory.Of(node), roster.Of(node), quota.Of(node)
+	s.memory, s.roster, s.usage = node.Shared()
 	s.consumers = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive
@@ -193,26 +192,12 @@ func (s *Server) tend() {
 		case <-s.ctx.Done():
 			return
 		}
-		s.tendStreams()
+		s.mu.Lock()
+		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.log.Gone() })
+		s.mu.Unlock()
 		for _, st := range s.node.Catalog().Living() {
 			s.resume(st)
 		}
-	}
-}
-
-// closeStreams releases the streams for whose logs over returns true.
-func (s *Server) closeStreams(over func(Log) bool) {
-	var all []*stream
-	s.mu.Lock()
-	for id, one := range s.streams {
-		if over(one.log) {
-			delete(s.streams, id)
-			all = append(all, one)
-		}
-	}
-	s.mu.Unlock()
-	for _, one := range all {
-		one.held.Close()
 	}
 }
 
@@ -312,7 +297,6 @@ func (s *Server) Close(ctx context.Context) {
 	}
 	s.hush()
 	s.done.Wait()
-	s.closeStreams(func(Log) bool { return true })
 }
 
 // lastWrites is how long a client may take to read its last answers.

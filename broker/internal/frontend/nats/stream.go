@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -26,9 +27,6 @@ type stream struct {
 	mu        *sync.Mutex         // that of held; guards the fields below
 	index     *subjectindex.Index // that of held
 	consumers map[string]*consumer
-
-	tending atomic.Bool // tend runs
-	failing bool        // tend has failed the last time
 
 	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
 	making   sync.Mutex // held while a consumer begins to run
@@ -65,7 +63,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	s.mu.Lock()
 	known := s.streams[st.ID]
 	s.mu.Unlock()
-	if known != nil && !known.log.Gone() && !(known.followed.Load() && known.log.Leads()) {
+	if known != nil && !known.held.Stale() && !(known.followed.Load() && known.log.Leads()) {
 		return known, nil
 	}
 	log, err := s.node.Log(st.ID, 0)
@@ -81,11 +79,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if other := s.streams[st.ID]; other != nil && other != known {
 		return other, nil
 	}
-	if known != nil {
-		s.done.Go(known.held.Close)
-	}
-	store, _ := log.(streamrules.Store)
-	now := &stream{server: s, log: log, held: streamrules.Open(heldLog{log}, store, s.memory.Index.Open())}
+	now := &stream{server: s, log: log, held: log.Rules()}
 	now.mu, now.index = &now.held.Mu, now.held.Index
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
@@ -96,29 +90,22 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 // millisecond, unless the node remembers when it was committed.
 func (s *stream) offsetAt(t time.Time) (uint64, error) {
 	offset, err := s.log.OffsetAt(t.UnixMilli())
-	log, remembers := s.log.(interface{ CommittedBefore(time.Time) uint64 })
-	if err != nil || !remembers {
+	if err != nil {
 		return offset, err
 	}
 	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
 		offset++
 	}
 	later, err := s.log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
-	return min(max(offset, log.CommittedBefore(t)), later), err
+	return min(max(offset, s.log.CommittedBefore(t)), later), err
 }
 
 // replicas returns the nodes of the stream.
 func (s *stream) replicas() *jsapi.Cluster { return s.server.replicasOf(s.log.Stream()) }
 
 func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
-	node, knows := s.node.(interface {
-		Replicas(*cluster.Stream) []Replica
-	})
-	if !knows {
-		return &jsapi.Cluster{Name: s.self.Cluster, Leader: s.name}
-	}
 	c := &jsapi.Cluster{Name: s.self.Cluster}
-	for _, r := range node.Replicas(st) {
+	for _, r := range s.node.Replicas(st) {
 		if r.Leads {
 			c.Leader = r.Name
 		} else {
@@ -191,4 +178,17 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 // bounded returns a context for what a request asks of the cluster.
 func (s *Server) bounded() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.ctx, requestTime)
+}
+
+// admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
+func (s *stream) admit(m *client.Message) (release func(), err error) {
+	headers, rollsUp := 0, false
+	for _, h := range m.Headers {
+		headers, rollsUp = headers+streamrules.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
+	}
+	release, err = s.held.Admit(m.Subject, streamrules.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
+	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) || errors.Is(err, streamrules.ErrPerSubject) {
+		err = jsapi.Refuse(503, 10077, "%v", err)
+	}
+	return release, err
 }

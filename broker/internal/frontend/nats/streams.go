@@ -215,7 +215,7 @@ func (q *call) streamInfo() (any, error) {
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
 func (q *call) listed(subject string) (all []*cluster.Stream) {
-	sees := q.sees()
+	sees := q.acting().Sees()
 	for _, st := range q.server.node.Catalog().Living() {
 		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
 			sees(st) {

@@ -2,66 +2,70 @@ package natsport
 
 import (
 	"context"
-	"errors"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// natsCaller is the node as one client of NATS changes it. Its methods are safe for concurrent use.
+// natsCaller is the node as one client of NATS changes it.
 type natsCaller struct {
-	natsNode
+	*engine.Caller
+	np *Port
 	id auth.Identity
 }
 
 // As binds the node to the identity of a client.
-func (a natsNode) As(id auth.Identity) nats.Node { return natsCaller{a, id} }
+func (a natsNode) As(id auth.Identity) nats.Caller { return natsCaller{a.np.engine.As(id), a.np, id} }
 
-func (a natsCaller) caller() *engine.Caller { return a.np.engine.As(a.id) }
-
-// CreateStream implements nats.Node.
+// CreateStream implements nats.Caller.
 func (a natsCaller) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
-	return a.caller().CreateStream(ctx, spec, false)
+	return a.Caller.CreateStream(ctx, spec, false)
 }
 
-// UpdateStream implements nats.Node.
+// UpdateStream implements nats.Caller.
 func (a natsCaller) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
-	return a.caller().UpdateStream(ctx, name, update, false)
+	return a.Caller.UpdateStream(ctx, name, update, false)
 }
 
-// DeleteStream implements nats.Node.
+// DeleteStream implements nats.Caller.
 func (a natsCaller) DeleteStream(ctx context.Context, name string) error {
-	_, err := a.caller().DeleteStream(ctx, name, false)
+	_, err := a.Caller.DeleteStream(ctx, name, false)
 	return err
-}
-
-// Reserve finds room in the client's quotas.
-func (a natsCaller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
-	return a.caller().Reserve(ctx, l, name)
-}
-
-// Acted writes an act of the client to the audit log.
-func (a natsCaller) Acted(action auth.Action, resource, details string, err error) {
-	a.caller().Acted(action, resource, details, err)
 }
 
 // Sees returns a function that reports whether the client may know of a stream.
 func (a natsCaller) Sees() func(*cluster.Stream) bool { return a.np.guard.Sees(&a.id) }
 
-// errNoCaller refuses a change of a stream for which no client answers.
-var errNoCaller = errors.New("only a client can change a stream")
-
-// CreateStream implements nats.Node. Only the result of As creates streams.
-func (natsNode) CreateStream(context.Context, cluster.StreamSpec) (*cluster.Stream, error) {
-	return nil, errNoCaller
+// Erase implements nats.Caller.
+func (a natsCaller) Erase(stream uint64, filter string, below uint64) error {
+	p, err := a.np.replicas.Find(stream, 0)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(a.np.Ctx, env.RequestTimeout)
+	defer cancel()
+	begun, err := a.Caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
+		Before: &wire.Start{From: wire.FromOffset, Value: below}})
+	switch {
+	case len(begun) > 0: // a node that does not answer is not the leader
+		return nil
+	case err == nil:
+		return p.NotLeader()
+	}
+	return err
 }
 
-// UpdateStream implements nats.Node. Without a client it changes only the notes, which have the settings of consumers.
-func (a natsNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
-	return a.np.engine.Note(ctx, name, update.Notes)
+// Remove implements nats.Caller.
+func (a natsCaller) Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error {
+	p, err := a.np.replicas.Find(stream, 0)
+	if err != nil {
+		return err
+	}
+	return a.Caller.Remove(a.np.Ctx, p, filter, details, records, erase)
 }
-
-// DeleteStream implements nats.Node. Only the result of As deletes streams.
-func (natsNode) DeleteStream(context.Context, string) error { return errNoCaller }

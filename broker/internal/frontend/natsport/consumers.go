@@ -14,14 +14,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Consumer implements nats.Log.
-func (l natsLog) Consumer(name string) (nats.ConsumerState, bool) {
-	s, ok := consume.Of(l.p).Stored(name)
-	return nats.ConsumerState{ID: s.ID, From: s.From, To: s.To, Open: s.Open, Untold: nats.Loss{Start: s.Untold.Start, End: s.Untold.End}}, ok
+// Note implements nats.Node.
+func (a natsNode) Note(ctx context.Context, stream string, notes cluster.Notes) (*cluster.Stream, error) {
+	return a.np.engine.Note(ctx, stream, notes)
 }
 
-// Keeper lets package nats store all that it knows of a consumer.
-func (l natsLog) Keeper() external.ConsumerStore { return consume.Of(l.p) }
+// ConsumerStore implements nats.Log.
+func (l natsLog) ConsumerStore() external.ConsumerStore { return consume.Of(l.p) }
 
 // CountConsumers returns how many consumers NATS clients have stored in a stream.
 func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {
@@ -44,12 +43,15 @@ func (a natsNode) LastingRights(id auth.Identity) nats.Rights {
 }
 
 // StoreEvent stores a message of the node itself in the stream that captures its subject, unless that has one with this id.
-func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) error {
-	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
-	if err != nil {
-		return err
+func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) (stored bool, err error) {
+	if a.Catalog().StreamOf(subject) == nil {
+		return false, nil
 	}
-	return a.np.engine.Forward(ctx, subject, nil, batch, id[:])
+	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
+	if err == nil {
+		err = a.np.engine.Forward(ctx, subject, nil, batch, id[:])
+	}
+	return err == nil, err
 }
 
 // KeepConsumer implements nats.Log.
@@ -60,7 +62,7 @@ func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConf
 	if err := consume.Of(l.p).Command(func(c *consumers.Commands) { c.Configure(name, from, &config) }); err != nil {
 		return 0, err
 	}
-	s, ok := l.Consumer(name)
+	s, ok := consume.Of(l.p).Stored(name)
 	if !ok {
 		return 0, nats.ErrMoved
 	}
@@ -69,7 +71,7 @@ func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConf
 
 // Finish implements nats.Log.
 func (l natsLog) Finish(name string, id, floor uint64, offsets []uint64) error {
-	if s, ok := l.Consumer(name); !ok || s.ID != id {
+	if s, ok := consume.Of(l.p).Stored(name); !ok || s.ID != id {
 		return nats.ErrMoved
 	}
 	return consume.Of(l.p).Command(func(c *consumers.Commands) {
@@ -82,14 +84,9 @@ func (l natsLog) Finish(name string, id, floor uint64, offsets []uint64) error {
 	})
 }
 
-// Lose implements nats.LossLog.
-func (l natsLog) Lose(name string, id uint64, lost nats.Loss, told uint64) error {
-	return consume.Of(l.p).StoreLoss(name, id, consumers.Range{Start: lost.Start, End: lost.End}, lost.Count, told)
-}
-
 // ForgetConsumer implements nats.Log.
 func (l natsLog) ForgetConsumer(name string) error {
-	s, ok := l.Consumer(name)
+	s, ok := consume.Of(l.p).Stored(name)
 	if !ok {
 		return nil
 	}

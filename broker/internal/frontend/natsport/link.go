@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -92,3 +93,27 @@ func (np *Port) natsClient(c net.Conn, theirs *peer.Claim) {
 		p.server.ServeInside(c, *theirs.Client)
 	}
 }
+
+// Replicas tells package nats which nodes have a stream. Only its leader knows how far the others are.
+func (a natsNode) Replicas(st *cluster.Stream) (all []nats.Replica) {
+	np := a.np
+	address, here := np.replicas.LeaderOf(st.ID)
+	if !np.Clustered {
+		return []nats.Replica{{Name: natsName(np.Identity.Node), Leads: true, Up: true}}
+	}
+	p, _ := np.replicas.FindLed(st.ID, 0)
+	for _, id := range st.Partitions[0].Nodes {
+		r := nats.Replica{Name: natsName(id), Leads: here, Up: true}
+		if m := np.Catalog.State().Nodes[id]; id != np.Identity.Node {
+			if r.Up = m != nil && np.peers.IsUp(m.Server()); m != nil && p != nil {
+				r.Lag = p.LagOf(m.Server())
+			}
+			r.Leads = r.Up && !here && np.peers.AddressOfServer(m.Server()) == address
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// natsName is the name of a node for clients of NATS.
+func natsName(node uint64) string { return fmt.Sprintf("tidewire-%d", node) }

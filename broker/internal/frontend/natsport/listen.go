@@ -30,7 +30,7 @@ import (
 // natsPort listens for programs that speak the protocol of NATS. It needs a port of its own: there, the server speaks first.
 type natsPort struct {
 	np       *Port
-	listener sys.Listener // nil: the node only serves clients of other nodes, and tends the streams of NATS clients
+	listener sys.Listener // nil: the node only serves clients of other nodes
 	external sys.Listener // for outside clients; nil if there is none
 	server   *nats.Server
 	done     env.Tasks
@@ -171,25 +171,19 @@ func (p *natsPort) stop(ctx context.Context) {
 // natsNode is the node as package nats sees it (nats.Node).
 type natsNode struct{ np *Port }
 
-// Announced returns what clients learn of the cluster: its name, and the address of this node. A lone node has neither.
-func (a natsNode) Announced() (cluster, address string) {
+// Announced implements nats.Node. A lone node announces nothing.
+func (a natsNode) Announced() (cluster, inside, outside string) {
 	np := a.np
 	if !np.Clustered {
-		return "", ""
+		return "", "", ""
 	}
-	cluster = "tidewire-" + np.Identity.ClusterHex[:8]
-	if np.nats.listener == nil {
-		return cluster, ""
+	if l := np.nats.listener; l != nil {
+		inside = natsAdvertised(np.Config().NATSAdvertise, l.Addr().(*net.TCPAddr), np.Address)
 	}
-	return cluster, natsAdvertised(np.Config().NATSAdvertise, np.nats.listener.Addr().(*net.TCPAddr), np.Address)
-}
-
-// External returns the address of this node for outside clients. A lone node announces none.
-func (a natsNode) External() string {
-	if np := a.np; np.Clustered && np.nats.external != nil {
-		return np.Config().NATSExternalAdvertise
+	if np.nats.external != nil {
+		outside = np.Config().NATSExternalAdvertise
 	}
-	return ""
+	return "tidewire-" + np.Identity.ClusterHex[:8], inside, outside
 }
 
 // Outside reports whether a connection with this local address is that of an outside client.
@@ -228,14 +222,10 @@ func (a natsNode) Unserved(more int64) (fits bool) {
 	return a.np.Inbound.Add(more) <= a.np.Config().InboundMemory
 }
 
-// Memory implements memory.Node.
-func (a natsNode) Memory() *memory.Memory { return a.np.Memory }
-
-// Usage is for quota.Of.
-func (a natsNode) Usage() *quota.Book { return &a.np.Usage }
-
-// Roster is for roster.Of.
-func (a natsNode) Roster() *roster.Roster { return &a.np.Clients }
+// Shared implements nats.Node.
+func (a natsNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
+	return a.np.Memory, &a.np.Clients, &a.np.Usage
+}
 
 // Closed implements nats.Node.
 func (a natsNode) Closed(why nats.Cause) {

@@ -26,12 +26,12 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
 	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	log, err := leader.NATS.NATSNode().(interface{ As(auth.Identity) nats.Node }).As(auth.Identity{}).Log(st.ID, 0)
+	log, err := leader.NATS.NATSNode().Log(st.ID, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	Publish(t, leader, st, Message{Subject: "users", Key: "alice", Value: Secret}, Message{Subject: "users", Key: "bob", Value: "stays"})
-	if err := log.Erase("users", 1); err != nil {
+	if err := leader.NATS.NATSNode().As(auth.Identity{}).Erase(st.ID, "users", 1); err != nil {
 		t.Fatal(err)
 	}
 	for _, offset := range []uint64{1, 0} {

@@ -66,3 +66,6 @@ func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) erro
 
 // ErrSealed refuses a change of the messages of a sealed stream.
 var ErrSealed = Refuse(400, 10109, "invalid operation on sealed stream")
+
+// ErrNoDelete refuses to delete a single message.
+var ErrNoDelete = Refuse(500, 10057, "message delete not permitted")

@@ -21,16 +21,10 @@ const (
 	sides
 )
 
-// clustered is a node that can be a part of a cluster.
-type clustered interface {
-	// Announced returns the name of the cluster, and the address at which inside clients reach this node.
-	Announced() (cluster, address string)
-}
-
-// twoSided is a node that can have another address for outside clients.
-type twoSided interface {
-	// External returns that address, or "".
-	External() string
+// Node is the part of nats.Node that knows the addresses of the node.
+type Node interface {
+	// Announced returns the name of the cluster, and the addresses for inside and outside clients. Each may be empty.
+	Announced() (cluster, inside, outside string)
 	// Outside reports whether a connection with this local address is that of an outside client.
 	Outside(local net.Addr) bool
 }
@@ -39,23 +33,19 @@ type twoSided interface {
 type Self struct {
 	Cluster string
 	address [sides]string
-	node    twoSided // may be nil
+	node    Node
 }
 
 // Of asks a node what it announces.
-func Of(node any) (s Self) {
-	if node, is := node.(clustered); is {
-		s.Cluster, s.address[inside] = node.Announced()
-	}
-	if node, is := node.(twoSided); is {
-		s.node, s.address[outside] = node, node.External()
-	}
+func Of(node Node) (s Self) {
+	s.node = node
+	s.Cluster, s.address[inside], s.address[outside] = node.Announced()
 	return s
 }
 
 // SideOf returns the side of a client's connection.
 func (s *Self) SideOf(c net.Conn) Side {
-	if s.node != nil && s.node.Outside(c.LocalAddr()) {
+	if s.node.Outside(c.LocalAddr()) {
 		return outside
 	}
 	return inside

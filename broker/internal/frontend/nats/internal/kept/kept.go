@@ -7,7 +7,6 @@ package kept
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,26 +15,28 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Log has the methods of nats.Log that store consumers in the form that all versions read.
+// Log is the part of nats.Log that stores consumers. KeepConsumer and Finish write the form that all versions read.
 type Log interface {
 	Stream() *cluster.Stream
+	ConsumerStore() external.ConsumerStore
+	// KeepConsumer has the cluster remember a consumer that begins at an offset. If there is one with this name, only its settings change.
 	KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error)
+	// Finish has the cluster remember that a consumer has finished with all records below floor, and with those at the offsets. Error: ErrMoved.
 	Finish(name string, id, floor uint64, offsets []uint64) error
+	// ForgetConsumer removes a consumer. It is no error if there is none.
 	ForgetConsumer(name string) error
 }
 
 // Consumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
 type Consumers struct {
 	Log    Log
-	Engine external.ConsumerStore // nil: the log has none
-
-	Stored func(name string) (external.Stored, bool)                // nats.Log.Consumer
-	Lose   func(name string, id uint64, p *external.Progress) error // nats.LossLog.Lose, or nil
-	Change func(cluster.Notes) error                                // changes notes of the stream
+	Engine external.ConsumerStore
+	Change func(cluster.Notes) error // changes notes of the stream
 }
 
 // Name returns the name of a consumer in the partition.
@@ -43,32 +44,14 @@ func (cs Consumers) Name(name string) string {
 	return importnames.ConsumerName(cs.Log.Stream().Name, name)
 }
 
-var errNoEngine = errors.New("this node cannot store that with a consumer")
-
-// TakesNotes returns nil if the partition can store all of a consumer.
-func (cs Consumers) TakesNotes() error {
-	if cs.Engine == nil {
-		return errNoEngine
-	}
-	return cs.Engine.TakesNotes()
-}
-
 // Claim keeps other doors from making, changing or removing the consumer with this name, until release.
 func (cs Consumers) Claim(name string) (release func()) {
-	if cs.Engine == nil {
-		return func() {}
-	}
 	return cs.Engine.Claim(cs.Name(name))
 }
 
 // State returns what the partition has under the name of a consumer, or nil.
 func (cs Consumers) State(name string) *external.Kept {
-	k, ok := external.Kept{Kind: wire.KindQueue}, false
-	if cs.Engine != nil {
-		k, ok = cs.Engine.Kept(cs.Name(name))
-	} else {
-		k.Stored, ok = cs.Stored(cs.Name(name))
-	}
+	k, ok := cs.Engine.Kept(cs.Name(name))
 	if !ok {
 		return nil
 	}
@@ -87,13 +70,10 @@ func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
 // all returns the JSON of each consumer.
 func (cs Consumers) all() map[string]string {
 	all := make(map[string]string)
-	var notes map[string]string
-	if cs.Engine != nil {
-		notes = cs.Engine.Notes()
-	}
+	notes := cs.Engine.Notes()
 	for name, note := range cs.Log.Stream().Notes {
 		if name, ok := strings.CutPrefix(name, external.NotePrefix); ok {
-			if _, exists := notes[cs.Name(name)]; exists || cs.Engine == nil { // an operator may have removed it
+			if _, exists := notes[cs.Name(name)]; exists { // an operator may have removed it
 				all[name] = note
 			}
 		}
@@ -148,7 +128,7 @@ func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (
 	if limits && c.Durable == "" && c.Memory {
 		return false, nil
 	}
-	err := cs.TakesNotes()
+	err := cs.Engine.TakesNotes()
 	switch {
 	case err == nil:
 		return true, nil
@@ -167,7 +147,7 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 		return 0, err
 	}
 	name, config := k.Config.Name, k.Config.Native()
-	if cs.TakesNotes() != nil {
+	if cs.Engine.TakesNotes() != nil {
 		config.Expire = 0 // an older leader would remove the consumer while clients use it
 		if id, err = cs.Log.KeepConsumer(cs.Name(name), from, config); err != nil {
 			return 0, err
@@ -189,11 +169,12 @@ func (cs Consumers) dropNote(name string) error {
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
 func (cs Consumers) Store(name string, id uint64, u *ledger.Update) error {
-	if cs.TakesNotes() == nil {
+	if cs.Engine.TakesNotes() == nil {
 		return cs.Engine.Store(cs.Name(name), id, &u.Progress)
 	}
-	if cs.Lose != nil && (u.Lost.Count > 0 || u.Told > 0) {
-		if err := cs.Lose(cs.Name(name), id, &u.Progress); err != nil {
+	if u.Lost.Count > 0 || u.Told > 0 {
+		lost := consumers.Range{Start: u.Lost.Start, End: u.Lost.End}
+		if err := cs.Engine.StoreLoss(cs.Name(name), id, lost, u.Lost.Count, u.Told); err != nil {
 			return err
 		}
 		u.Progress = external.Progress{Done: u.Done} // the loss must not count again
@@ -203,17 +184,11 @@ func (cs Consumers) Store(name string, id uint64, u *ledger.Update) error {
 
 // Restart has a consumer get all records from an offset on again, and returns its new ID.
 func (cs Consumers) Restart(name string, id, offset uint64) (uint64, error) {
-	if cs.Engine == nil {
-		return 0, errNoEngine
-	}
 	return cs.Engine.Restart(cs.Name(name), id, offset)
 }
 
 // Watch has operators see the use of a consumer, until stop.
 func (cs Consumers) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
-	if cs.Engine == nil {
-		return func() {}
-	}
 	return cs.Engine.Watch(cs.Name(name), use)
 }
 

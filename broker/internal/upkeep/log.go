@@ -1,0 +1,121 @@
+package upkeep
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Log implements streamrules.Store for a partition.
+type Log struct {
+	jobs *Jobs
+	p    *replica.Partition
+}
+
+// LogOf returns the Log of a partition.
+func (jb *Jobs) LogOf(p *replica.Partition) Log { return Log{jb, p} }
+
+// Rules lends what the rules know of a stream with one partition.
+func (l Log) Rules() *streamrules.Stream { return l.jobs.rules.Of(l) }
+
+func (l Log) Stream() *cluster.Stream { return l.p.Stream() }
+
+func (l Log) Gone() bool { return l.p.Gone.Load() }
+
+func (l Log) Leads() bool { return l.p.Leads() }
+
+func (l Log) Bounds() (start, end uint64, bytes int64) {
+	end = l.p.High()
+	return min(l.p.Start(), end), end, l.p.Bytes()
+}
+
+func (l Log) OffsetAt(ms int64) (uint64, error) {
+	return l.p.Resolve(wire.Start{From: wire.FromTime, Value: uint64(max(ms, 0))})
+}
+
+func (l Log) At(offset uint64, visit func(*streamrules.Record)) (found bool, err error) {
+	found, err = l.p.At(offset, func(r *replica.Record) {
+		visit(&streamrules.Record{Record: r.Record, Offset: r.Offset, Stored: r.Stored})
+	})
+	if replica.Unread(err).Why == replica.Deleted {
+		return false, nil
+	}
+	return found, l.readError(err)
+}
+
+// readError returns an error of reading as package streamrules gets it. Only the leader serves NATS clients, so another replica has to lead if it has a good copy.
+func (l Log) readError(err error) error {
+	l.p.YieldIfDamaged(err)
+	if replica.Unread(err).Why == replica.Lost {
+		return fmt.Errorf("%w: %w", streamrules.ErrLost, err)
+	}
+	return err
+}
+
+func (l Log) Erasures() uint64 { return l.p.Erasures.Changes() }
+
+func (l Log) Reader(from uint64) streamrules.Reader {
+	return &reader{Reader: l.p.Reader(from), log: l}
+}
+
+// reader implements streamrules.Reader.
+type reader struct {
+	*replica.Reader
+	log Log
+}
+
+func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) {
+	p, from := r.log.p, r.Position()
+	chunk, err := r.Reader.Next(p.High(), replica.ChunkBytes)
+	if gap := replica.Unread(err); gap.Final() && gap.End > from {
+		if r.Seek(gap.End); gap.Why == replica.Deleted { // the bounds of the log tell of that
+			err = nil
+		}
+	}
+	if err != nil {
+		return r.Position(), r.log.readError(err)
+	}
+	out := new(streamrules.Record)
+	err = chunk.Records(func(rec *replica.Record) {
+		*out = streamrules.Record{Record: rec.Record, Offset: rec.Offset, Stored: rec.Stored, Own: rec.Epoch == p.Followers.Led.Load()}
+		visit(out)
+	})
+	if err != nil {
+		r.Seek(from)
+	}
+	return r.Position(), err
+}
+
+func (l Log) Term() uint64 { return l.p.Followers.Led.Load() }
+
+func (l Log) Now() (now time.Time, trusted bool) { return l.jobs.Now() }
+
+func (l Log) StoredAt(offset uint64, stamp, now int64) int64 {
+	return l.p.StoredBy(offset, stamp, now)
+}
+
+func (l Log) AgedBelow(age time.Duration) uint64 { return l.p.AgedBelow(age) }
+
+func (l Log) FollowRemovals(tell func(offsets.Set)) (stop func()) {
+	return l.p.FollowRemovals(tell)
+}
+
+func (l Log) Removes() bool {
+	return !l.p.Tiered() && l.jobs.Catalog.State().AllRead(cluster.FormatRemovals) == nil
+}
+
+func (l Log) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
+
+func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
+
+func (l Log) Free(lost, oldest uint64) error {
+	return l.jobs.Free(l.p, lost, oldest)
+}
+
+func (l Log) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }
