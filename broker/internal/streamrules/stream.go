@@ -23,6 +23,10 @@ type Stream struct {
 	memory *memory.Account
 	rules  atomic.Pointer[Rules]
 
+	// doubted is a minute before the last untrusted time by which records may have expired, in Unix ms. If the clock
+	// goes back below it, the index lacks records that must stay.
+	doubted atomic.Int64
+
 	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
 	Deleting atomic.Bool
 
@@ -60,8 +64,15 @@ func (s *Stream) close() {
 	}
 }
 
-// Stale reports whether the replica is gone, or was elected since the Stream was opened. Streams.Of then opens another one.
-func (s *Stream) Stale() bool { return s.log.Gone() || s.log.Term() != s.term }
+// Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, or a wrong clock was set back.
+func (s *Stream) Stale() bool {
+	if s.doubted.Load() != 0 {
+		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
+			s.closed.Store(true)
+		}
+	}
+	return s.closed.Load() || s.log.Gone() || s.log.Term() != s.term
+}
 
 // Rules returns the present rules. It parses them only after they have changed.
 func (s *Stream) Rules() *Rules {
@@ -124,11 +135,14 @@ var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 func (s *Stream) Look(f func(*subjectindex.Index)) error {
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	if s.closed.Load() {
+	r, x := s.Rules(), s.Index
+	now, trusted := s.log.Now()
+	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
 		return ErrClosed
 	}
-	r, x := s.Rules(), s.Index
-	now, _ := s.log.Now()
+	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
+		s.doubted.Store(now.Add(-time.Minute).UnixMilli())
+	}
 	start, young, end, err := s.bounds(r, now)
 	if err != nil {
 		return err

@@ -259,6 +259,7 @@ func TestNATSTTLForAllReaders(t *testing.T) {
 	h.holds(0)
 	h.do("$JS.API.STREAM.UPDATE.s", `{"name":"s","subjects":["s.>"],"allow_msg_ttl":true,"description":"an update stores what was dropped"}`)
 	ahead.Store(int64(30 * time.Second))
+	h.holds(1)
 	_, h = restart(t, n, clock)
 	h.holds(1)
 }
