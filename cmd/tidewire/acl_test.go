@@ -7,12 +7,13 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Rules on a node without certificates: they are stored, and the commands say that the node does not use them.
 func TestRules(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	var story strings.Builder
 	step := func(args ...string) {
 		r := c.run(args...)
@@ -53,11 +54,11 @@ func TestRules(t *testing.T) {
 	step("token", "create", "billing")
 	step("token", "create", "--node")
 	step("token", "revoke", "GRZ5W2QK")
-	golden(t, "rules.txt", story.String())
+	clitest.Golden(t, "rules.txt", story.String())
 }
 
 func TestRuleArguments(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false)) // a command that is not refused must not reach another node
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false)) // a command that is not refused must not reach another node
 	secret := "tw_GRZ5W2QK_" + strings.Repeat("A", 26) + "_" + strings.Repeat("A", 52)
 	for _, x := range []struct{ args, says string }{
 		{"acl allow billing read", "the usage is tidewire acl allow WHO RIGHTS SUBJECT"},
@@ -108,7 +109,7 @@ func TestNoAnswerIsNotDenied(t *testing.T) {
 }
 
 func TestRulesAreCompleted(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("stream", "create", "orders")
 	c.ok("acl", "member", "alice", "ops")
 	for args, words := range map[string][]string{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -48,7 +49,7 @@ quotas:
 func applying(flags ...string) []string { return append([]string{"apply", "-f", "-"}, flags...) }
 
 func TestApply(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	var story strings.Builder
 	step := func(about, file string, flags ...string) {
 		before := c.ok("export")
@@ -64,7 +65,7 @@ func TestApply(t *testing.T) {
 	exported := c.ok("export")
 	story.WriteString("$ tidewire export\n" + exported)
 	step("the export", exported, "--prune")
-	other := newCLI(t, startNode(t, t.TempDir(), false))
+	other := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	other.typing(exported).ok(applying()...)
 	if got := other.ok("export"); got != exported {
 		t.Errorf("an empty cluster exports\n%s", got)
@@ -92,7 +93,7 @@ func TestApply(t *testing.T) {
 	step("again", moved, "--prune")
 	step("a pruned stream", "streams:\n  dead:")
 	story.WriteString("$ tidewire export\n" + c.ok("export"))
-	golden(t, "apply.txt", story.String())
+	clitest.Golden(t, "apply.txt", story.String())
 
 	c.ok("context", "add", "prod", "--server", c.env["TIDEWIRE_SERVER"], "--protected")
 	c.typing("streams:").fails(problem.ExitUsage, applying("--prune", "--yes"), "--yes=prod")
@@ -101,12 +102,12 @@ func TestApply(t *testing.T) {
 
 // A team applies its own file, and cannot touch what belongs to others. An administrator cannot lock itself out.
 func TestApplyWithFewRights(t *testing.T) {
-	_, certs := authority(t)
+	_, certs := clitest.Authority(t)
 	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: certs})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	admin, shop := newCLI(t, n), newCLI(t, n)
 	admin.env["TIDEWIRE_CERTS"] = certs
 	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))
@@ -128,7 +129,7 @@ func TestApplyWithFewRights(t *testing.T) {
 		own + "  spy: {filter: jobs.>}":           "TW-1007",
 		"streams: {a: {subjects: orders.a}, b: }": "TW-1007",
 	} {
-		shop.typing(file).fails(problem.ExitError, applying(), notApplied, says)
+		shop.typing(file).fails(problem.ExitError, applying(), "nothing was changed", says)
 	}
 	admin.typing("rules: [allow shop admin >]").fails(problem.ExitError, applying("--prune", "--yes"), "you, admin, could not change the rules")
 	if got := admin.ok("export"); got != before {
@@ -163,7 +164,7 @@ func TestApplyWithFewRights(t *testing.T) {
 
 // A stream of NATS clients is not exported, is not pruned, and keeps its settings through a change.
 func TestApplyKeepsNATSSettings(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	conn, err := grpc.NewClient(n.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +191,7 @@ func TestApplyKeepsNATSSettings(t *testing.T) {
 
 // New settings reach every partition of a queue, and a worker that uses the queue goes on.
 func TestApplyToQueueInUse(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.typing("streams: {jobs: {partitions: 8}}\nconsumers: {work: {kind: queue, filter: jobs.>}}").ok(applying()...)
 	if got := c.ok("consumer", "show", "work", "-o", "yaml"); strings.Count(got, " partition: ") != 8 {

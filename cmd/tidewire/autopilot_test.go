@@ -4,35 +4,14 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
-
-func TestShowAutopilot(t *testing.T) {
-	now := time.Date(2030, 1, 2, 3, 0, 0, 0, time.UTC)
-	moves := []*adminv1.AutopilotMove{{Stream: "orders", Partition: 3, Before: []uint64{1, 2, 3}, After: []uint64{2, 3, 5}}}
-	relief := func(status string, ago time.Duration) *adminv1.AutopilotStep {
-		return &adminv1.AutopilotStep{Status: status, Kind: "disk-fills", Node: 1, Time: timestamppb.New(now.Add(-ago)), Moves: moves,
-			Reason: "The disk of node 1 is 81% full.", Change: "The autopilot moves a replica (12.0 GiB) to node 5."}
-	}
-	steps := []*adminv1.AutopilotStep{relief("doing", time.Minute),
-		{Status: "waits", Kind: "node-down", Node: 4, Reason: "Node 4 has been down for 3m0s.", Change: "The autopilot waits until that has lasted 15m0s."}}
-	actions := []*adminv1.AutopilotStep{relief("done", time.Minute), {Status: "done", Kind: "give-up", Node: 5, Time: timestamppb.New(now.Add(-time.Hour)), Moves: moves,
-		Reason: "Node 1 has been down for 15m0s.", Change: "The cluster gives up moving 1 replica there."}}
-	for days := range 6 {
-		actions = append(actions, relief("done", time.Duration(days+1)*24*time.Hour))
-	}
-	j := autopilotJSON{Mode: "on", Steps: toStepsJSON(steps), Actions: toStepsJSON(actions)}
-	golden(t, "autopilot.txt", printed(func(a *app) { a.showAutopilot(&j, false, now) }))
-}
 
 // The mode is advise at first, and survives a restart.
 func TestAutopilotMode(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, false)
+	n := clitest.StartNode(t, dir, false)
 	c := newCLI(t, n)
 	if got := c.ok("autopilot"); !strings.HasPrefix(got, "autopilot advise:") {
 		t.Errorf("at first: %s", got)
@@ -42,8 +21,8 @@ func TestAutopilotMode(t *testing.T) {
 	if err := json.Unmarshal([]byte(c.ok("autopilot", "on", "--json")), &set); err != nil || set.Mode != "on" || set.Previous != "advise" {
 		t.Errorf("set: %+v, %v", set, err)
 	}
-	stopNode(t, n)
-	if got := newCLI(t, startNode(t, dir, false)).ok("autopilot"); !strings.HasPrefix(got, "autopilot on:") {
+	clitest.StopNode(t, n)
+	if got := newCLI(t, clitest.StartNode(t, dir, false)).ok("autopilot"); !strings.HasPrefix(got, "autopilot on:") {
 		t.Errorf("after a restart: %s", got)
 	}
 }

@@ -15,20 +15,21 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // backedUp returns a node with one record in each of the streams jobs and orders, and a store with a backup of them.
-func backedUp(t *testing.T) (c *cli, store string) {
-	c, store = newCLI(t, startNode(t, t.TempDir(), true)), t.TempDir()
+func backedUp(t *testing.T) (c *shell, store string) {
+	c, store = newCLI(t, clitest.StartNode(t, t.TempDir(), true)), t.TempDir()
 	c.ok("pub", "jobs.new", "a job")
 	c.ok("pub", "orders.new", "an order")
 	c.ok("backup", "create", store)
 	return c, store
 }
 
-func (c *cli) backups(store string) (all []backupJSON) {
+func (c *shell) backups(store string) (all []backupJSON) {
 	c.t.Helper()
 	if err := json.Unmarshal([]byte(c.ok("backup", "ls", store, "--json")), &all); err != nil {
 		c.t.Fatal(err)
@@ -79,7 +80,7 @@ func TestRestoreContinues(t *testing.T) {
 	if err := os.Rename(parts[0], aside); err != nil {
 		t.Fatal(err)
 	}
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.fails(1, []string{"backup", "restore", store, "--replicas", "3"}, "3 replicas")
 	c.fails(1, []string{"backup", "restore", store}, "stream orders was not restored completely", "--stream NAME")
 	if err := os.Rename(aside, parts[0]); err != nil {
@@ -97,7 +98,7 @@ func TestRestoreContinues(t *testing.T) {
 // A stream that refuses new messages when it is full must not come back as one that deletes its oldest. One that keeps messages by interest
 // must not remove all if it comes back without consumers.
 func TestRestoreKeepsNATSSettings(t *testing.T) {
-	node := startNode(t, t.TempDir(), false)
+	node := clitest.StartNode(t, t.TempDir(), false)
 	conn, err := grpc.NewClient(node.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -127,12 +128,12 @@ func TestRestoreKeepsNATSSettings(t *testing.T) {
 
 // A user who may read only some streams is told so, and does not push out the backup that has the others.
 func TestBackupWithFewRights(t *testing.T) {
-	_, certs := authority(t)
+	_, certs := clitest.Authority(t)
 	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: certs})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	admin, shop, store := newCLI(t, n), newCLI(t, n), t.TempDir()
 	admin.env["TIDEWIRE_CERTS"] = certs
 	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/objects"
@@ -25,14 +26,14 @@ import (
 
 // site is a node with the command line of an administrator.
 type site struct {
-	*cli
+	*shell
 	node  *broker.Node
 	certs string
 }
 
 func newSite(t *testing.T, certs string) *site {
 	n := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", NATSAddress: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: certs}))
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	s := &site{newCLI(t, n), n, certs}
 	if certs != "" {
 		s.env["TIDEWIRE_CERTS"] = certs
@@ -48,7 +49,7 @@ func sure[T any](v T, err error) T {
 }
 
 // says runs a command that must succeed, and print the words on either output.
-func (c *cli) says(line string, words ...string) {
+func (c *shell) says(line string, words ...string) {
 	c.t.Helper()
 	r := c.run(strings.Fields(line)...)
 	for _, w := range append(words, "") {
@@ -58,14 +59,14 @@ func (c *cli) says(line string, words ...string) {
 	}
 }
 
-func (c *cli) pubs(subject, values string) {
+func (c *shell) pubs(subject, values string) {
 	for v := range strings.FieldsSeq(values) {
 		c.ok("pub", subject, v)
 	}
 }
 
 // works checks the next jobs of the queue workers, and acks them.
-func (c *cli) works(filter, want string) {
+func (c *shell) works(filter, want string) {
 	c.t.Helper()
 	out := c.ok("sub", filter, "--queue", "workers", "--count", fmt.Sprint(len(strings.Fields(want))))
 	if got := strings.Join(strings.Fields(out), " "); got != want {
@@ -84,7 +85,8 @@ func (s *site) jetStream(token string) jetstream.JetStream {
 }
 
 func newestBackup(store string) *backup.Manifest {
-	return sure(load(context.Background(), sure(objects.Open(store)), ""))
+	ctx, in := context.Background(), sure(objects.Open(store))
+	return sure(backup.Load(ctx, in, sure(backup.Find(ctx, in, ""))))
 }
 
 // consumersIn describes all that the newest backup has of the consumers.
@@ -216,7 +218,7 @@ func TestBackupOfBusyWorkQueue(t *testing.T) {
 func TestBackupWithHeldBackFormat(t *testing.T) {
 	t.Parallel()
 	n := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 14}))
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	c, store := newCLI(t, n), t.TempDir()
 	c.pubs("jobs", "a")
 	c.works("jobs", "a")
@@ -321,7 +323,7 @@ func TestRestoreNATSConsumers(t *testing.T) {
 
 func TestBackupConsumerPermissions(t *testing.T) {
 	t.Parallel()
-	_, certs := authority(t)
+	_, certs := clitest.Authority(t)
 	admin, store, own := newSite(t, certs), t.TempDir(), t.TempDir()
 	tokens := make(map[string]string)
 	for _, name := range []string{"shop", "maker"} {
@@ -343,7 +345,7 @@ func TestBackupConsumerPermissions(t *testing.T) {
 	shop.fails(1, []string{"backup", "restore", store}, "consumer jobs.push", "TW-1007", "--no-consumers")
 	admin.says("acl allow shop publish out")
 	shop.fails(1, []string{"backup", "restore", store}, "consumer workers", "TW-1007")
-	for creator, c := range map[string]*cli{"shop": shop, "maker": admin.cli} {
+	for creator, c := range map[string]*shell{"shop": shop, "maker": admin.shell} {
 		c.says("backup restore "+own, "may lack consumers")
 		admin.says("backup create " + store)
 		if got := consumersIn(store); !strings.Contains(got, `"maker":{"Name":"`+creator) {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,13 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker"
-	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 func TestRestoreKeepsALossOpen(t *testing.T) {
@@ -55,7 +50,7 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	s.says("stream ls -o yaml", "records: 1\n")
 	s.says("stream show a -o yaml", "records: 1\n")
 	described := sure(api.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})).Stream
-	if got := removeQuestion(new(fromAdmin(described)), "", false); !strings.Contains(got, "Its 1 record ") {
+	if got := streamops.RemovedRecords(new(streamops.FromAdmin(described)), "", false); !strings.Contains(got, "Its 1 record ") {
 		t.Errorf("stream rm asks %q", got)
 	}
 }
@@ -63,18 +58,18 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 // corruptNode returns a node whose stream a has the records one and two, between three corrupt ones.
 func corruptNode(t *testing.T) *broker.Node {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	newCLI(t, n).pubs("a", "doomed one doomed two doomed")
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	segment := sure(filepath.Glob(filepath.Join(dir, "partitions", "1", "*.seg")))[0]
 	sure(0, os.WriteFile(segment, bytes.ReplaceAll(sure(os.ReadFile(segment)), []byte("doomed"), []byte("broken")), 0o640))
-	return startNode(t, dir, true)
+	return clitest.StartNode(t, dir, true)
 }
 
 func TestMirrorPassesDismissedCorruption(t *testing.T) {
 	t.Parallel()
 	n, to := corruptNode(t), newSite(t, "")
-	defer stopNode(t, n)
+	defer clitest.StopNode(t, n)
 	from, mirror := newCLI(t, n), "mirror a --once --from "+n.Addr().String()
 	to.fails(1, strings.Fields(mirror), "tidewire partition dismiss a 0")
 	from.run("sub", "a", "--no-follow") // finds the other ranges
@@ -91,7 +86,7 @@ func TestRestoreReportsCorruptRecords(t *testing.T) {
 	for range 2 {
 		newCLI(t, n).says("backup create "+store, "offsets 2 to 2")
 	}
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 
 	s := newSite(t, "")
 	s.says("backup restore "+store, "offsets 2 to 2")
@@ -113,27 +108,6 @@ func TestRestoreReportsCorruptRecords(t *testing.T) {
 	s.says("partition losses empty", "no known losses")
 
 	held := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 15}))
-	defer stopNode(t, held)
+	defer clitest.StopNode(t, held)
 	newCLI(t, held).says("backup restore "+store, "will not be told", "cluster.max-format")
-}
-
-func TestSubPrintsALossOnce(t *testing.T) {
-	var said strings.Builder
-	v := &sub{connection: &connection{app: &app{err: &said}}, losses: map[string]bool{}}
-	for _, message := range []string{"one", "one", "another"} {
-		if !v.passable(&client.Error{Code: wire.CodeDataLoss, Message: message}) {
-			t.Error("reading stops")
-		}
-	}
-	if strings.Count(said.String(), "missing:") != 2 {
-		t.Errorf("sub prints %q", &said)
-	}
-}
-
-func TestRefusedDirectoryAdvisesAReplacement(t *testing.T) {
-	for _, err := range []error{&broker.DataDirError{ID: explain.DataDirDamaged}, storage.ErrCorrupt, raft.ErrLogLost, cluster.ErrCatalog} {
-		if got := new(server).refusedAdvice(fmt.Errorf("start: %w", err)); !strings.Contains(got, "--replace") {
-			t.Errorf("%v: %s", err, got)
-		}
-	}
 }

@@ -6,11 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestBench(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	run := func(args ...string) (m map[string]any) {
 		t.Helper()
@@ -43,7 +44,7 @@ func TestBench(t *testing.T) {
 		"latency_from": "the time a record was meant to be sent to its ack"})
 	check(run("rtt", "--duration", "100ms", "--warmup", "50ms", "--rate", "2000"), map[string]any{"workload": "rtt", "records": 200.0, "quorum": 1.0})
 
-	golden(t, "bench.txt", benchNumbers(c.ok("bench", "pub", "--records", "100", "--warmup", "0", "--disk", ".")+
+	clitest.Golden(t, "bench.txt", benchNumbers(c.ok("bench", "pub", "--records", "100", "--warmup", "0", "--disk", ".")+
 		c.ok("bench", "pub", "--records", "100", "--warmup", "0", "--rate", "5000", "--batch", "1")+c.ok("bench", "sub", "--records", "100")))
 	c.fails(problem.ExitError, []string{"bench", "sub", "--subject", "nothing"}, "no records are stored under nothing", "tidewire bench pub")
 	c.fails(problem.ExitError, []string{"bench", "pub", "--partitions", "5"}, "has 3 partitions, not 5")
@@ -52,7 +53,7 @@ func TestBench(t *testing.T) {
 
 // bench pub --records stores so many, and no warm-up beside them.
 func TestBenchStoresRecords(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("bench", "pub", "--records", "2000")
 	if got := c.ok("sub", "bench", "--no-follow", "--quiet", "--format", "%p\\n"); strings.Count(got, "\n") != 2000 {
 		t.Errorf("%d records are stored", strings.Count(got, "\n"))

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -77,14 +78,14 @@ func TestCert(t *testing.T) {
 	step("cert renew b")
 	step("cert client x")
 	step("cert init")
-	golden(t, "cert.txt", story.String())
+	clitest.Golden(t, "cert.txt", story.String())
 
 	var list []certJSON
 	if err := json.Unmarshal([]byte(c.ok("cert", "ls", "-o", "json")), &list); err != nil || len(list) != 6 {
 		t.Fatalf("%+v, %v", list, err)
 	}
 	for _, j := range list {
-		if unusable := j.Name == ""; unusable != (j.Status == certUnusable) || unusable != (j.Reason != "") || unusable != (j.NotAfter == nil) {
+		if unusable := j.Name == ""; unusable != (j.Status == "unusable") || unusable != (j.Reason != "") || unusable != (j.NotAfter == nil) {
 			t.Errorf("%+v", j)
 		}
 	}

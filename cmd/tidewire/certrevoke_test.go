@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -23,7 +24,7 @@ func TestCertRevoke(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { stopNode(t, n) })
+		t.Cleanup(func() { clitest.StopNode(t, n) })
 		return n.Addr().String()
 	}
 	first := start(dir, "")
@@ -61,7 +62,7 @@ func TestCertRevoke(t *testing.T) {
 	c.env["TIDEWIRE_CERTS"] = filepath.Join(dir, "clients", "admin")
 	step("cert revoke " + strings.Repeat("F", 64))
 	step("cert revoked")
-	golden(t, "certrevoke.txt", story.String())
+	clitest.Golden(t, "certrevoke.txt", story.String())
 
 	token := creds.NewToken(creds.Fingerprint{})
 	if r := c.run("cert", "revoke", token.String()); r.code == 0 || strings.Contains(r.err, token.Secret) {
@@ -80,7 +81,7 @@ func TestBackupHasRevocations(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { stopNode(t, n) })
+		t.Cleanup(func() { clitest.StopNode(t, n) })
 		c.env["TIDEWIRE_SERVER"] = n.Addr().String()
 	}
 	newCluster()
@@ -92,7 +93,7 @@ func TestBackupHasRevocations(t *testing.T) {
 	if r := c.run("stream", "create", "x", "--certs", filepath.Join(dir, "clients", "billing")); r.code == 0 || !strings.Contains(r.err, "revoked") {
 		t.Errorf("the revoked certificate: %+v", r)
 	}
-	if r := newCLI(t, startNode(t, t.TempDir(), false)).run("backup", "restore", store, "--access"); r.code != 0 || !strings.Contains(r.err, "the revoked certificates are valid") {
+	if r := newCLI(t, clitest.StartNode(t, t.TempDir(), false)).run("backup", "restore", store, "--access"); r.code != 0 || !strings.Contains(r.err, "the revoked certificates are valid") {
 		t.Errorf("a node without certificates: %+v", r)
 	}
 }

@@ -5,15 +5,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 func TestClientCommands(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "orders")
 	const hostile = "shop\x1b[2J\u009b\nsecond line"
@@ -77,29 +76,4 @@ func TestClientCommands(t *testing.T) {
 	waitFor(t, "the client connects again", func() bool {
 		return slices.ContainsFunc(list().Clients, func(one clientJSON) bool { return one.Name == shop.Name && one.ID != shop.ID })
 	})
-}
-
-func TestShowClients(t *testing.T) {
-	now := time.Date(2030, 1, 2, 3, 0, 0, 0, time.UTC)
-	all := []clientJSON{
-		{ID: "1-k7m3xq4abd", Node: 1, Door: "native", Address: "10.0.0.7:51234", User: "shop", Method: "token", TokenID: "GRZ5W2QK", Name: "checkout tidewire-go",
-			Connected: now.Add(-90 * time.Minute), Published: clientTrafficJSON{1234567, 3 << 30, 12500, 12 << 20}},
-		{ID: "2-p2wz6hn5ce", Node: 2, Door: "nats", Address: "10.0.0.9:40112", Method: "none", Connected: now.Add(-50 * time.Hour), IdleSeconds: 200,
-			Read: clientTrafficJSON{Records: 1, Bytes: 20}},
-	}
-	golden(t, "clients.txt", printed(func(a *app) {
-		a.headed(clientRows(all, false, false, now))
-		a.headed(clientRows(all, true, true, now))
-		a.showClient(&shownClientJSON{all[0], []clientUseJSON{{"publish", "orders", "", ""}, {"subscribe", "", "prices.>", ""}, {"consume", "returns", "", "refunds"}}, true})
-	}))
-}
-
-// A node that several pages name is named once, and a disconnect does not claim to be complete.
-func TestUnlistedNodes(t *testing.T) {
-	out := disconnectedJSON{0, newClientsJSON()}
-	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}})
-	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}, {Node: 3, Outdated: true}})
-	if err := out.missed(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 runs an older version") {
-		t.Error(err)
-	}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -15,67 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/problem"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
-
-// printed is what a verb prints with show.
-func printed(show func(*app)) string {
-	var out bytes.Buffer
-	show(&app{out: &out})
-	return out.String()
-}
-
-func TestShowCluster(t *testing.T) {
-	heard := timestamppb.New(time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC))
-	c := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
-		{Id: 1, Incarnation: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 5, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
-		{Id: 2, Incarnation: 1, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 3, Lag: 12, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
-		{Id: 3, Incarnation: 2, Address: "10.0.0.3:7420", Role: "voter", Partitions: 8, Lag: 12345},
-	}, Problems: []string{"Node 3 at 10.0.0.3:7420 has not answered yet. Start it again; if its disk is lost, start a new one with --replace 3."}}, &adminv1.ListMovesResponse{})
-	moving := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
-		{Id: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, Drained: true},
-		{Id: 2, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, Removing: true, Successor: 4},
-	}}, &adminv1.ListMovesResponse{Left: &adminv1.Work{Partitions: 9, Replicas: 8, Bytes: 9 << 30}, Moves: []*adminv1.Move{
-		{Stream: "logs", Partition: 3, From: []uint64{2}},
-		{Stream: "orders", From: []uint64{2}, To: []uint64{4}, Bytes: 3 << 30, CopiedBytes: 1 << 30, BytesPerSecond: 64 << 20},
-		{Stream: "orders", Partition: 1, To: []uint64{4, 5}, Bytes: 3 << 30, WaitsFor: "node 5 does not answer: start it"},
-	}})
-	golden(t, "cluster.txt", printed(func(a *app) { a.showCluster(&c, false) })+"\nwide:\n"+printed(func(a *app) { a.showCluster(&c, true) })+
-		"\nwhile replicas move:\n"+printed(func(a *app) { a.showCluster(&moving, false) }))
-	if c.settled() || moving.settled() {
-		t.Error("a cluster with a problem, or with moves, counts as settled")
-	}
-}
-
-// A stream with several replicas shows where they are and what they lack.
-func TestShowReplicas(t *testing.T) {
-	st := client.Stream{Name: "orders", Subjects: []string{"orders"}, Replicas: 3, Partitions: []client.Partition{
-		{Leader: 2, LeaderAddress: "10.0.0.2:7420", HighWatermark: 100}, {Number: 1}}}
-	j := toJSON(&st)
-	j.Partitions[0].Replicas = []replicaJSON{{2, "leader", true, 100, 0}, {1, "voter", true, 93, 7}, {3, "voter", false, 0, 100}}
-	j.Partitions[1].Replicas = []replicaJSON{{Node: 3}, {Node: 1}, {Node: 2}}
-	golden(t, "replicas.txt", printed(func(a *app) { a.showStream(&st, &j, false) }))
-}
-
-func TestTransferred(t *testing.T) {
-	for _, x := range []struct {
-		stream string
-		moved  uint32
-		want   string
-	}{
-		{"orders", 1, "1 leadership moved"},
-		{"", 4, "4 leaderships moved: node 2 leads no partition"},
-		{"", 0, "nothing had to move"},
-	} {
-		if got := transferred(&adminv1.TransferLeadershipRequest{Stream: x.stream, From: 2}, x.moved); got != x.want {
-			t.Errorf("it says %q, want %q", got, x.want)
-		}
-	}
-}
 
 func TestClusterUsage(t *testing.T) {
 	c := newCLI(t, nil)
@@ -142,7 +84,7 @@ func TestDevNodes(t *testing.T) {
 			t.Errorf("node %d has %q", i+1, got)
 		}
 		c.ok("cluster", "transfer", "orders", "1", "--to", strconv.Itoa(i+1))
-		var st streamJSON
+		var st streamops.StreamJSON
 		if err := json.Unmarshal([]byte(c.ok("stream", "show", "orders", "-o", "json")), &st); err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +147,7 @@ func TestDevNodesRefused(t *testing.T) {
 	c.fails(problem.ExitUsage, []string{"dev", "--nodes", "0", dir}, "--nodes 0 is not 1 to 9")
 	c.fails(problem.ExitUsage, []string{"dev", "--nodes", "3", "--join", "127.0.0.1:1", dir}, "--join applies to one node")
 	c.fails(problem.ExitError, []string{"dev", "--nodes", "3", "--listen", "127.0.0.1:65534", dir}, "the last port, 65535")
-	writeFile(t, filepath.Join(dir, "node.json"), "{}")
+	clitest.WriteFile(t, filepath.Join(dir, "node.json"), "{}")
 	c.fails(problem.ExitDataDir, []string{"dev", "--nodes", "3", dir}, "is the data directory of one node")
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -224,7 +166,7 @@ func TestDevNodesRefused(t *testing.T) {
 
 func TestDemoNodes(t *testing.T) {
 	text := filepath.Join(t.TempDir(), "text")
-	writeFile(t, text, strings.Repeat("line\n\n", 5000))
+	clitest.WriteFile(t, text, strings.Repeat("line\n\n", 5000))
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
 	p := spawn(t, "", "demo", "--nodes", "3", "--file", text)

@@ -1,20 +1,18 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestCanStopOneNode(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "x")
 	for _, args := range []string{"1", "1 --wait", "--wait 1h 1", "1 --wait=1h", n.Addr().String()} { // waiting cannot help
@@ -32,26 +30,4 @@ func TestCanStopOneNode(t *testing.T) {
 		c.fails(problem.ExitUsage, strings.Fields("cluster can-stop "+args), want)
 	}
 	c.fails(problem.ExitError, []string{"cluster", "can-stop", "1", "--server", deaf.Address(t)}, "TW-5001")
-}
-
-// --wait goes on while the node that it asks restarts and while the answer is no, and says each reason once.
-func TestCanStopWaits(t *testing.T) {
-	no := &diagnose.Verdict{Findings: diagnose.Findings{{Why: "node 3 lags."}}}
-	answers := []*diagnose.Verdict{nil, no, no, {OK: true}}
-	ask := func() (v *diagnose.Verdict, err error) {
-		if v, answers = answers[0], answers[1:]; v == nil {
-			err = &problem.Error{ID: explain.NotConnected, What: "no connection"}
-		}
-		return v, err
-	}
-	said := new(buffer)
-	cn := &connection{app: &app{err: said}}
-	v, err := cn.awaitYes(context.Background(), time.Hour, ask)
-	if err != nil || !v.OK || said.String() != "waiting: no connection\nwaiting: node 3 lags.\n" {
-		t.Errorf("%+v, %v, after %q", v, err, said.String())
-	}
-	answers = []*diagnose.Verdict{no}
-	if v, err := cn.awaitYes(context.Background(), 0, ask); err != nil || v.OK {
-		t.Errorf("without --wait: %+v, %v", v, err)
-	}
 }

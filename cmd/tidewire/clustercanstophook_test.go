@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -15,7 +16,7 @@ func TestCanStopSelf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	c.fails(problem.ExitUsage, []string{"cluster", "can-stop", "self"}, fmt.Sprintf("%q is neither the number nor the address", host))
 }
 

@@ -1,38 +1,26 @@
 package main
 
 import (
-	"bufio"
 	"encoding/json"
-	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
-
-func writeFile(t *testing.T, path, text string) {
-	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestConfigCheckRefusesPlaceholders(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tidewire.yaml")
 	for _, s := range config.Table() {
 		if s.Secret {
-			writeFile(t, file, s.Key+": ${FROM_THE_VAULT}\n")
+			clitest.WriteFile(t, file, s.Key+": ${FROM_THE_VAULT}\n")
 			newCLI(t, nil).fails(problem.ExitConfig, []string{"config", "check", file}, s.Key+" is an unexpanded placeholder")
 		}
 	}
@@ -40,7 +28,7 @@ func TestConfigCheckRefusesPlaceholders(t *testing.T) {
 
 func TestConfigCommands(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tidewire.yaml")
-	writeFile(t, file, "limits: {max-requests: 7}\n")
+	clitest.WriteFile(t, file, "limits: {max-requests: 7}\n")
 	c := newCLI(t, nil)
 	if out := c.ok("config", "check", file); out != "ok\n" {
 		t.Errorf("check said %q", out)
@@ -56,7 +44,7 @@ func TestConfigCommands(t *testing.T) {
 		got[s.Key] = string(s.Value) + " " + s.Origin
 	}
 	for key, want := range map[string]string{"limits.max-requests": "7 " + file + ":1:10", "limits.max-cursors": "8 TIDEWIRE_LIMITS_MAX_CURSORS",
-		"data": `"d" --data`, "listen": `"` + defaultServer + `" default`, "dev": "false default", "telemetry.sample-ratio": "0.001 default",
+		"data": `"d" --data`, "listen": `"` + cli.DefaultServer + `" default`, "dev": "false default", "telemetry.sample-ratio": "0.001 default",
 		"timeouts.idle": `"2m" default`, "storage.segment-bytes": `"64MiB" default`} {
 		if got[key] != want {
 			t.Errorf("%s is %q, want %q", key, got[key], want)
@@ -75,7 +63,7 @@ func TestConfigCommands(t *testing.T) {
 	c.env["TIDEWIRE_FOO"] = "1" // of somebody else
 	c.ok("config", "check")
 	delete(c.env, "TIDEWIRE_FOO")
-	writeFile(t, file, "limts: {}\nlog: {level: loud}\n")
+	clitest.WriteFile(t, file, "limts: {}\nlog: {level: loud}\n")
 	for _, args := range []string{"server --data d", "dev --temp", "config check", "config show"} {
 		c.fails(problem.ExitConfig, strings.Fields(args), "wrong in 2 places", file+":1:1", "did you mean limits?", file+":2:7", "TW-2102")
 	}
@@ -121,7 +109,7 @@ func TestReloadBySignal(t *testing.T) {
 	defer supervisor.Close()
 	t.Setenv("NOTIFY_SOCKET", socket+"/s")
 
-	writeFile(t, file, "data: "+dir+"/data\nlisten: 127.0.0.1:0\nlimits: {max-requests: 9}\n")
+	clitest.WriteFile(t, file, "data: "+dir+"/data\nlisten: 127.0.0.1:0\nlimits: {max-requests: 9}\n")
 	p := spawn(t, "", "server", "--config", file, "--log-format", "json")
 	p.ready()
 	if got := notified(t, supervisor); got != "READY=1" {
@@ -141,15 +129,15 @@ func TestReloadBySignal(t *testing.T) {
 		t.Helper()
 		late := time.After(time.Minute) // the log comes through a pipe of its own
 		for _, w := range words {
-			if !p.err.await(w, late) {
+			if !p.err.Await(w, late) {
 				t.Fatalf("the log lacks %q:\n%s", w, p.err.String())
 			}
 		}
 	}
-	writeFile(t, file, "data: "+dir+"/other\nlisten: 127.0.0.1:0\nlimits: {max-requests: 10}\n")
+	clitest.WriteFile(t, file, "data: "+dir+"/other\nlisten: 127.0.0.1:0\nlimits: {max-requests: 10}\n")
 	reload()
 	said(`"key":"limits.max-requests","from":"9","to":"10"`, `"setting needs a restart; the node keeps the old value","key":"data"`)
-	writeFile(t, file, "data: "+dir+"/data\nlimts: {}\nlimits: {max-requests: 0}\n")
+	clitest.WriteFile(t, file, "data: "+dir+"/data\nlimts: {}\nlimits: {max-requests: 0}\n")
 	reload()
 	said("did you mean limits?", `max-requests: \"0\" is below 1`)
 	if err := os.Remove(file); err != nil {
@@ -162,108 +150,4 @@ func TestReloadBySignal(t *testing.T) {
 		t.Errorf("told %q", got)
 	}
 	p.ends(0)
-}
-
-// Who logs does not wait for whoever reads the log, and what comes meanwhile is kept as far as there is room.
-func TestLogThatNobodyReads(t *testing.T) {
-	read, write := io.Pipe() // a write waits until it is read
-	log, _, err := (&app{err: write}).logger("info", "text")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 100 {
-		log.Info(fmt.Sprintf("line %d of 100", i))
-	}
-	_ = log.Sync() // gives up
-	scan := bufio.NewScanner(read)
-	for i := range 100 {
-		if want := fmt.Sprintf("line %d of 100", i); !scan.Scan() || !strings.HasSuffix(scan.Text(), want) {
-			t.Fatalf("%q, want %s; %v", scan.Text(), want, scan.Err())
-		}
-	}
-	if err := log.Sync(); err != nil {
-		t.Error(err)
-	}
-
-	var dropped atomic.Int64
-	out := stuck{make(chan struct{}, 1), make(chan struct{})}
-	l := &lines{out: out, dropped: &dropped}
-	_, _ = l.Write([]byte("line\n"))
-	<-out.entered
-	for range logQueue + 3 {
-		_, _ = l.Write([]byte("line\n"))
-	}
-	if n := dropped.Load(); n != 3 {
-		t.Errorf("%d lines were left out, want 3", n)
-	}
-	close(out.open)
-	_ = l.Sync()
-}
-
-// stuck is a reader of the log that stands still until open is closed.
-type stuck struct{ entered, open chan struct{} }
-
-func (s stuck) Write(b []byte) (int, error) {
-	select {
-	case s.entered <- struct{}{}:
-	default:
-	}
-	<-s.open
-	return len(b), nil
-}
-
-// A signal that comes while the node starts ends it before it serves.
-func TestStopWhileStarting(t *testing.T) {
-	dir := t.TempDir()
-	signals := make(chan os.Signal, 1)
-	signals <- syscall.SIGTERM
-	v := &server{app: &app{}}
-	cfg := broker.Config{Address: "127.0.0.1:0", DataDir: dir}
-	if n, err := v.start(t.Context(), cfg, signals, zap.NewNop()); n != nil || err != nil {
-		t.Errorf("node %v, error %v", n, err)
-	}
-	n, err := v.start(t.Context(), cfg, signals, zap.NewNop()) // nothing holds the directory
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Stop(t.Context()); err != nil {
-		t.Error(err)
-	}
-}
-
-// No client fills a disk with lines about it, be they all the same or each another; the level holds at once.
-func TestLogIsBounded(t *testing.T) {
-	var err buffer
-	log, level, e := (&app{err: &err}).logger("info", "json")
-	if e != nil {
-		t.Fatal(e)
-	}
-	began := time.Now()
-	for range 100_000 {
-		log.Warn("a frame that does not decode")
-	}
-	_ = log.Sync()
-	if n, seconds := strings.Count(err.String(), "\n"), int(time.Since(began)/time.Second)+2; n < logFirst || n > seconds*logFirst+2*100_000/logThereafter {
-		t.Errorf("%d of 100,000 equal lines in at most %d s", n, seconds)
-	}
-	began = time.Now()
-	for i := range 20_000 {
-		log.Info(fmt.Sprintf("message %d", i))
-	}
-	seconds := int(time.Since(began)/time.Second) + 2
-	_ = log.Sync()
-	if n := strings.Count(err.String(), `"msg":"message`); n < logRate/2 || n > seconds*logRate {
-		t.Errorf("%d of 20,000 different lines in at most %d s", n, seconds)
-	}
-	log.Error("a write failed") // what is less does not use up its room
-	_ = log.Sync()
-	if !strings.Contains(err.String(), "a write failed") {
-		t.Error("an error was lost in the flood")
-	}
-	level.SetLevel(zap.ErrorLevel)
-	log.Named("x").Warn("not this one")
-	_ = log.Sync()
-	if strings.Contains(err.String(), "not this one") {
-		t.Error("the level does not hold")
-	}
 }

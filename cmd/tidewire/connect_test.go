@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/problem"
 )
@@ -32,7 +34,7 @@ func TestUnreachable(t *testing.T) {
 // A node that is frozen takes connections and says nothing. Commands go on at the next address.
 func TestFirstAddressIsSilent(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	frozen, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -75,19 +77,19 @@ func sentTo(t *testing.T, l net.Listener) string {
 // If a node refuses a command until its time is over, the error says why.
 func TestRefusalIsTold(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	newCLI(t, n).ok("pub", "orders", "one")
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, MinFree: 1 << 60})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	c := newCLI(t, n)
 	const advice = "do:  Free space, shorten the retention"
 	var commands sync.WaitGroup // each one waits for its whole timeout
 	// A client tries again each second. The timeout falls between two tries: during one, it cannot know that the records are not stored.
-	refused := func(c *cli, command string, words ...string) {
+	refused := func(c *shell, command string, words ...string) {
 		commands.Go(func() { c.fails(problem.ExitError, strings.Fields(command+" --timeout 3500ms"), words...) })
 	}
 	refused(c, "stream create more", "error TW-4010: stream more was not created", "the disk is almost full", advice)
@@ -109,7 +111,7 @@ func TestRefusalIsTold(t *testing.T) {
 
 // A record without an ack is said not to be stored only where that is known.
 func TestUnknownOutcomeIsSaid(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	newCLI(t, n).ok("pub", "orders", "one")
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = newDetour(t, n.Addr().String(), "swallowed").address
@@ -120,13 +122,13 @@ func TestUnknownOutcomeIsSaid(t *testing.T) {
 
 // A lost connection is said once.
 func TestConnectionLostIsSaid(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	newCLI(t, n).ok("pub", "s", "one")
 	way := newDetour(t, n.Addr().String(), "")
-	var out, stderr buffer
-	a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(string) string { return "" }}
+	var out, stderr clitest.Buffer
+	a := &cli.App{In: strings.NewReader(""), Out: &out, Err: &stderr, Getenv: func(string) string { return "" }}
 	done := make(chan int)
-	go func() { done <- a.run([]string{"sub", "s", "--count", "2", "--server", way.address}) }()
+	go func() { done <- run(a, []string{"sub", "s", "--count", "2", "--server", way.address}) }()
 	waitFor(t, "the record", func() bool { return out.String() == "one\n" })
 	(<-way.accepted).Close()
 	waitFor(t, "the notice", func() bool { return strings.Contains(stderr.String(), "connection lost ("+way.address) })

@@ -10,12 +10,14 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Consumers and queues from the first record to their removal, as it is printed.
 func TestConsumers(t *testing.T) {
-	node := startNode(t, t.TempDir(), true)
+	node := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, node)
 	age := regexp.MustCompile(`(SIZE +|the oldest )\d+s|("age_s": )[0-9.]+`)
 	member := regexp.MustCompile(`\S+/\d+/[0-9a-f]{8}`)
@@ -90,7 +92,7 @@ func TestConsumers(t *testing.T) {
 	step("consumer rm billing --yes")
 	step("consumer rm billing --yes")
 	step("consumer ls --names")
-	golden(t, "consumers.txt", story.String())
+	clitest.Golden(t, "consumers.txt", story.String())
 }
 
 // An operator gives up one job of a queue. Then retention passes the queue, and the next reader is told.
@@ -99,7 +101,7 @@ func TestRejectAndLoss(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stopNode(t, n)
+	defer clitest.StopNode(t, n)
 	c := newCLI(t, n)
 	var story strings.Builder
 	step := func(args string) {
@@ -125,12 +127,12 @@ func TestRejectAndLoss(t *testing.T) {
 	c.ok("pub", "jobs.mail", "job 5")
 	step("sub jobs.> --queue workers --count 1 --quiet")
 	step("consumer show workers")
-	golden(t, "reject.txt", story.String())
+	clitest.Golden(t, "reject.txt", story.String())
 }
 
 // brokenAfter is an output that fails after some writes.
 type brokenAfter struct {
-	buffer
+	clitest.Buffer
 	writes int
 }
 
@@ -138,19 +140,19 @@ func (b *brokenAfter) Write(p []byte) (int, error) {
 	if b.writes--; b.writes < 0 {
 		return 0, errors.New("the pipe is broken")
 	}
-	return b.buffer.Write(p)
+	return b.Buffer.Write(p)
 }
 
 // A record counts as processed only when it was written to the output.
 func TestSubSharedWritesFirst(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	for i := range 4 {
 		c.ok("pub", "jobs.x", fmt.Sprint("job ", i))
 	}
 	for _, flag := range []string{"--as", "--queue"} {
 		out := &brokenAfter{writes: 2}
-		a := &app{in: strings.NewReader(""), out: out, err: new(buffer), getenv: func(k string) string { return c.env[k] }, environ: c.environ}
-		if code := a.run([]string{"sub", "jobs.x", flag, "w" + flag[2:]}); code != problem.ExitError {
+		a := &cli.App{In: strings.NewReader(""), Out: out, Err: new(clitest.Buffer), Getenv: func(k string) string { return c.env[k] }, Environ: c.environ}
+		if code := run(a, []string{"sub", "jobs.x", flag, "w" + flag[2:]}); code != problem.ExitError {
 			t.Errorf("%s: exit code %d", flag, code)
 		}
 		if got := out.String() + c.ok("sub", "jobs.x", flag, "w"+flag[2:], "--count", "2", "--quiet"); got != "job 0\njob 1\njob 2\njob 3\n" {

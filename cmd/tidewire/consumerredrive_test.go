@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // Dead letters from their arrival until they are published again, as it is printed.
 func TestConsumerRedrive(t *testing.T) {
-	node := startNode(t, t.TempDir(), true)
+	node := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, node)
 	c.ok("stream", "create", "dead")
 	for i := range 5 {
@@ -60,5 +61,5 @@ func TestConsumerRedrive(t *testing.T) {
 	step("consumer redrive nobody")
 	step("sub jobs.> --last 5 --quiet --count 5")
 	step("consumer ls --names")
-	golden(t, "redrive.txt", story.String())
+	clitest.Golden(t, "redrive.txt", story.String())
 }

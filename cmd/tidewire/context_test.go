@@ -16,6 +16,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/problem"
 )
@@ -58,7 +59,7 @@ func TestContexts(t *testing.T) {
 	step("ctx", "-")
 	step("context", "show", "--short")
 	step("context", "rm", "staging")
-	golden(t, "contexts.txt", story.String())
+	clitest.Golden(t, "contexts.txt", story.String())
 
 	file := filepath.Join(c.env["XDG_CONFIG_HOME"], "tidewire", "contexts.json")
 	info, err := os.Stat(file)
@@ -66,9 +67,8 @@ func TestContexts(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	for bad, why := range map[string]string{"": "it is empty", `{"version":1,`: "it ends in the middle", "{\n\"version\":1,\n]": "line 3: invalid character ']'"} {
-		if _, err := parseContexts([]byte(bad)); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%q: %v, want %q", bad, err, why)
-		}
+		clitest.WriteFile(t, file, bad)
+		c.fails(problem.ExitError, []string{"context", "ls"}, why)
 	}
 	for _, bad := range []string{"", "{", `{"version":2,"contexts":[]}`, `{"version":1,"contexts":[{"name":"a/b","server":"x"}]}`,
 		`{"version":1,"contexts":[{"name":"a","server":"x"},{"name":"a","server":"y"}]}`, `{"version":1,"contexts":[],"more":1}`, `{"version":1,"contexts":[]}{}`} {
@@ -177,7 +177,7 @@ func TestContextsByHand(t *testing.T) {
 
 // On a protected context what removes data must be confirmed by name, however its address was given.
 func TestProtected(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, nil)
 	address := n.Addr().String()
 	c.ok("context", "add", "prod", "--server", "other.invalid,"+address, "--protected")
@@ -212,11 +212,11 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 func TestContextChangesDuringQuestion(t *testing.T) {
 	c := newCLI(t, nil)
 	for _, name := range []string{"prod", "test"} {
-		c.ok("context", "add", name, "--server", startNode(t, t.TempDir(), false).Addr().String(), "--select")
+		c.ok("context", "add", name, "--server", clitest.StartNode(t, t.TempDir(), false).Addr().String(), "--select")
 		c.ok("stream", "create", "s")
 	}
 	file := filepath.Join(t.TempDir(), "streams.yaml")
-	writeFile(t, file, "streams:\n  other: {}\n")
+	clitest.WriteFile(t, file, "streams:\n  other: {}\n")
 	asked := *c
 	asked.typed = true
 	asked.in = readerFunc(func(b []byte) (int, error) {
@@ -230,7 +230,7 @@ func TestContextChangesDuringQuestion(t *testing.T) {
 
 // It is protected in every spelling of its address, and as the same cluster at an address that the context does not know.
 func TestProtectedElsewhere(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	_, port, err := net.SplitHostPort(n.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -259,7 +259,7 @@ func TestProtectedElsewhere(t *testing.T) {
 
 // The cluster is kept by whoever uses a protected context whose node did not answer when it was added.
 func TestClusterRemembered(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, nil)
 	file := filepath.Join(c.env["XDG_CONFIG_HOME"], "tidewire", "contexts.json")
 	c.ok("context", "add", "prod", "--server", n.Addr().String(), "--protected")
@@ -288,26 +288,6 @@ func TestClusterRemembered(t *testing.T) {
 	}
 	if now, err := os.ReadFile(file); err != nil || string(now) != string(other) {
 		t.Errorf("the cluster that is protected was overwritten: %v\n%s", err, now)
-	}
-}
-
-func TestResolved(t *testing.T) {
-	for _, x := range []struct {
-		context, given string
-		protected      bool
-	}{
-		{"localhost:7420", "127.0.0.1", true},
-		{"127.0.0.1", "LOCALHOST", true},
-		{"[::ffff:127.0.0.1]:7420", "127.0.0.1", true},
-		{"[0:0:0:0:0:0:0:1]:1", "[::1]:1", true},
-		{"127.0.0.1:7420", "localhost:7421", false},
-		{"a.invalid,localhost", "b.invalid,127.0.0.1:7420", true},
-		{"a.invalid", "b.invalid", false},
-	} {
-		all := &contexts{Contexts: []contextEntry{{Name: "open", Server: x.given}, {Name: "prod", Server: x.context, Protected: true}}}
-		if got := all.protects(t.Context(), x.given, "") == "prod"; got != x.protected {
-			t.Errorf("%s by %s: protected is %v", x.context, x.given, got)
-		}
 	}
 }
 
@@ -345,7 +325,7 @@ func relay(t *testing.T, to string) string {
 
 // TIDEWIRE_SERVER goes before the selected context, which a person is told: of what a command prints it is no part.
 func TestServerBeatsContext(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("context", "add", "far", "--server", "far.invalid")
 	const said = "which TIDEWIRE_SERVER says, and not to context far"

@@ -1,9 +1,6 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,25 +10,16 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
-// authority makes a CA for tests, in the directory that it also returns.
-func authority(t *testing.T) (*ca.Authority, string) {
-	t.Helper()
-	dir := filepath.Join(t.TempDir(), "certs")
-	a, err := ca.Init(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a, dir
-}
-
 // TestWhichProof: the flags go before the context of --context, that before the environment, and that before the context in use, which
 // counts only for its own addresses.
 func TestWhichProof(t *testing.T) {
-	_, dir := authority(t)
+	_, dir := clitest.Authority(t)
 	c := newCLI(t, nil)
 	c.ok("context", "add", "open", "--server", "open.invalid")
 	c.ok("context", "add", "prod", "--server", "a.invalid,b.invalid:7420", "--certs", dir, "--select")
@@ -51,95 +39,16 @@ func TestWhichProof(t *testing.T) {
 		{"--context prod --certs y", "x", "x", "--certs"},
 		{"--token-file y", "x", "x", "--token-file"},
 	} {
-		a := &app{getenv: func(name string) string {
+		a := &cli.App{Getenv: func(name string) string {
 			return map[string]string{"XDG_CONFIG_HOME": c.env["XDG_CONFIG_HOME"], "TIDEWIRE_CERTS": x.certs, "TIDEWIRE_TOKEN": x.token}[name]
 		}}
 		verb := &cobra.Command{}
-		cn := a.connection(verb)
+		cn := a.Connection(verb)
 		if err := verb.ParseFlags(strings.Fields(x.args)); err != nil {
 			t.Fatal(err)
 		}
-		if got := cn.proofSource(cn.address()); got.origin != x.want && got.given() || got.given() != (x.want != "") {
+		if got := cn.ProofSource(cn.Address()); got.Origin != x.want && got.Given() || got.Given() != (x.want != "") {
 			t.Errorf("%+v: got %+v", x, got)
-		}
-	}
-}
-
-// TestExposedSecrets: a command warns of secrets that every user can read, and token create makes no such file.
-func TestExposedSecrets(t *testing.T) {
-	a, dir := authority(t)
-	token := filepath.Join(filepath.Dir(dir), "token")
-	writeFile(t, token, creds.NewToken(creds.FingerprintOf(a.Certificate())).String())
-	key := filepath.Join(dir, creds.Client.KeyFile())
-	reachable := true // by other users; if the machine's directory for temporary files is private, no file in it is exposed
-	for path := filepath.Dir(token); path != "/"; path = filepath.Dir(path) {
-		own := strings.HasPrefix(path, filepath.Clean(os.TempDir())+"/")
-		if own && os.Chmod(path, 0o755) != nil {
-			t.Fatalf("the mode of %s cannot be changed", path)
-		}
-		info, err := os.Stat(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		reachable = reachable && info.Mode()&1 != 0
-	}
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	exposed := func() int {
-		source := proofSource{certs: dir, tokenFile: token}
-		p, err := source.open()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return len(source.exposed(p))
-	}
-	for _, x := range []struct {
-		file string
-		mode os.FileMode
-		want int
-	}{{token, 0o600, 0}, {token, 0o640, 0}, {token, 0o644, 1}, {key, 0o644, 2}, {dir, 0o700, 1}} {
-		if err := os.Chmod(x.file, x.mode); err != nil {
-			t.Fatal(err)
-		}
-		want := x.want
-		if !reachable {
-			want = 0
-		}
-		if got := exposed(); got != want {
-			t.Errorf("after chmod %o %s: %d files, want %d", x.mode, x.file, got, want)
-		}
-	}
-	f, err := os.OpenFile(token, os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if err := onlyForMe(&safeOutput{w: f}); err != nil || exposed() != 0 {
-		t.Errorf("after token create: %v, %d files", err, exposed())
-	}
-}
-
-// TestTokenFromPipe: a command that connects several times reads its secrets once. A pipe, as in --token-file <(...), gives them only once.
-func TestTokenFromPipe(t *testing.T) {
-	a, _ := authority(t)
-	token := creds.NewToken(creds.FingerprintOf(a.Certificate())).String()
-	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
-	if _, err := w.WriteString(token); errors.Join(err, w.Close()) != nil {
-		t.Fatal("the token was not written:", err)
-	}
-	verb := &cobra.Command{}
-	cn := (&app{err: io.Discard}).connection(verb)
-	if err := verb.ParseFlags([]string{"--server", "127.0.0.1", "--token-file", fmt.Sprintf("/dev/fd/%d", r.Fd())}); err != nil {
-		t.Fatal(err)
-	}
-	for try := 1; try <= 2; try++ {
-		if err := cn.check(); err != nil || cn.proof.token != token {
-			t.Fatalf("connection %d does not have the token; error: %v", try, err)
 		}
 	}
 }
@@ -166,10 +75,10 @@ func TestMistypedTokenIsNotRepeated(t *testing.T) {
 
 // TestContextProof: a context keeps absolute paths, and refuses what cannot be used.
 func TestContextProof(t *testing.T) {
-	a, dir := authority(t)
+	a, dir := clitest.Authority(t)
 	t.Chdir(filepath.Dir(dir))
 	token := creds.NewToken(creds.FingerprintOf(a.Certificate()))
-	writeFile(t, "token", token.String()+"\n")
+	clitest.WriteFile(t, "token", token.String()+"\n")
 	c := newCLI(t, nil)
 	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --certs missing"), "TW-5015", "missing: no such file or directory")
 	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token")
@@ -188,17 +97,17 @@ func TestContextProof(t *testing.T) {
 // TestSecureCommands: every command that talks to a node works with a certificate and with a token, and says without them that the node
 // wants TLS. With them, it says when a node has none.
 func TestSecureCommands(t *testing.T) {
-	_, certs := authority(t)
+	_, certs := clitest.Authority(t)
 	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: certs})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stopNode(t, n) })
-	plain := startNode(t, t.TempDir(), true)
+	t.Cleanup(func() { clitest.StopNode(t, n) })
+	plain := clitest.StartNode(t, t.TempDir(), true)
 	certificate, token, nothing := newCLI(t, n), newCLI(t, n), newCLI(t, n)
 	certificate.env["TIDEWIRE_CERTS"] = certs
 	token.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(certificate.ok("token", "create", ca.Admin))
-	for _, c := range []*cli{certificate, token} {
+	for _, c := range []*shell{certificate, token} {
 		for _, args := range []string{"pub orders.new hello", "sub orders.new --count 1", "sub orders.> --last 1 --no-follow", "stream ls", "stream show orders",
 			"stream edit orders --max-records 10 --yes", "stream create s", "stream rm s --yes", "stream ls --deleted", "stream undelete s",
 			"stream rm s --yes", "stream purge s --yes", "node show", "cluster status", "health", "acl ls", "token ls",

@@ -3,20 +3,17 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"go/types"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -33,8 +30,9 @@ func sources(t *testing.T) (*token.FileSet, map[string]*ast.File) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	commands := sure(filepath.Glob("internal/*/*.go"))
 	set, files := token.NewFileSet(), map[string]*ast.File{}
-	for _, name := range slices.Concat(own, internal) {
+	for _, name := range slices.Concat(own, commands, internal) {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
@@ -148,12 +146,12 @@ Every error that Tidewire shows to a person has a number, which never means anyt
 		}
 		fmt.Fprintf(&b, "\n<a id=\"%s\"></a>\n### %s: %s\n\n%s\n\n**What to do:** %s\n", strings.ToLower(e.ID.String()), e.ID, e.Name, e.Cause, e.Remedy)
 	}
-	golden(t, "../../../docs/reference/errors.md", b.String())
+	clitest.Golden(t, "../../../docs/reference/errors.md", b.String())
 }
 
 // An error looks the same wherever it comes from; with -o json it is an object.
 func TestErrorOutput(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	nobody := deaf.Address(t)
 	var story strings.Builder
@@ -180,7 +178,7 @@ func TestErrorOutput(t *testing.T) {
 		}
 		fmt.Fprintf(&story, "$ tidewire %s\n%sexit code %d\n", args, r.err, r.code)
 	}
-	golden(t, "errors.txt", strings.ReplaceAll(story.String(), nobody, "ADDRESS"))
+	clitest.Golden(t, "errors.txt", strings.ReplaceAll(story.String(), nobody, "ADDRESS"))
 }
 
 // A code of the wire protocol is explained by its name as by its number.
@@ -194,17 +192,4 @@ func TestExplainByName(t *testing.T) {
 	}
 	c.fails(problem.ExitUsage, []string{"explain", "CODE(20)"}, "TW-6002")
 	c.fails(problem.ExitUsage, []string{"explain", "UNKNOWN_STREAM", "OVERLOADED"}, "TW-6002")
-}
-
-func TestUnknownErrors(t *testing.T) {
-	for _, err := range []error{errors.New("x"), fs.ErrNotExist, io.ErrUnexpectedEOF} {
-		var stderr buffer
-		a := &app{err: &stderr}
-		if code := a.report(err); code != problem.ExitError || !strings.HasPrefix(stderr.String(), "error TW-6000: ") {
-			t.Errorf("%v: exit code %d, %q", err, code, stderr.String())
-		}
-	}
-	if _, err := os.Stat("../../docs/reference/errors.md"); err != nil {
-		t.Error(err)
-	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -23,8 +24,8 @@ func toExplained(e explain.Entry) explained {
 	return explained{e.ID.String(), e.Name, e.Cause, e.Remedy}
 }
 
-func (a *app) explainCommand() *cobra.Command {
-	var v *view
+func explainCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
 	c := &cobra.Command{
 		Use:     "explain ID",
 		Short:   "Explain an error by its number",
@@ -49,18 +50,18 @@ func (a *app) explainCommand() *cobra.Command {
 			id, err = code, nil
 		}
 		if err != nil || len(args) > 1 {
-			return verbs(c, args)
+			return cli.Subcommands(c, args)
 		}
 		e, ok := explain.Lookup(id)
 		if !ok {
 			return unknownID(id)
 		}
-		return v.print(toExplained(e), func() {
-			a.details([][]string{{e.ID.String(), e.Name}, {"cause", e.Cause}, {"remedy", e.Remedy}})
+		return v.Print(toExplained(e), func() {
+			a.Details([][]string{{e.ID.String(), e.Name}, {"cause", e.Cause}, {"remedy", e.Remedy}})
 		})
 	}
-	v = a.view(c, explained{})
-	c.AddCommand(a.explainLsCommand())
+	v = a.View(c, explained{})
+	c.AddCommand(explainLsCommand(a))
 	return c
 }
 
@@ -91,8 +92,8 @@ func unknownID(id explain.ID) error {
 	return p
 }
 
-func (a *app) explainLsCommand() *cobra.Command {
-	var v *view
+func explainLsCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
 	c := &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
@@ -102,21 +103,21 @@ func (a *app) explainLsCommand() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			out := []explained{}
 			rows := [][]string{{"ID", "NAME", "REMEDY"}}
-			if v.wide() {
+			if v.Wide() {
 				rows[0] = []string{"ID", "NAME", "CAUSE", "REMEDY"}
 			}
 			for _, e := range explain.All() {
 				out = append(out, toExplained(e))
 				row := []string{e.ID.String(), e.Name, oneLine(e.Cause), oneLine(e.Remedy)}
-				if !v.wide() {
+				if !v.Wide() {
 					row = append(row[:2], row[3])
 				}
 				rows = append(rows, row)
 			}
-			return v.print(out, func() { a.headed(rows) })
+			return v.Print(out, func() { a.Headed(rows) })
 		},
 	}
-	v = a.view(c, []explained{})
+	v = a.View(c, []explained{})
 	return c
 }
 

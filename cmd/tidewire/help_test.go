@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -30,7 +32,7 @@ print as JSON and YAML is in [output.md](output.md), what errors mean in [errors
 		}
 		args := strings.Fields(cmd.CommandPath())[1:]
 		out := c.ok(append(args, "--help")...)
-		golden(t, "help/"+strings.ReplaceAll(cmd.CommandPath(), " ", "-")+".txt", out)
+		clitest.Golden(t, "help/"+strings.ReplaceAll(cmd.CommandPath(), " ", "-")+".txt", out)
 		if !cmd.Hidden && (cmd.Parent() == nil || !cmd.Parent().Hidden) {
 			fmt.Fprintf(&reference, "\n## %s\n\n```text\n%s```\n", cmd.CommandPath(), out)
 		}
@@ -46,9 +48,9 @@ print as JSON and YAML is in [output.md](output.md), what errors mean in [errors
 			walk(sub)
 		}
 	}
-	a := &app{getenv: func(string) string { return "" }}
-	walk(a.root())
-	golden(t, "../../../docs/reference/cli.md", reference.String())
+	a := &cli.App{Getenv: func(string) string { return "" }}
+	walk(rootCommand(a))
+	clitest.Golden(t, "../../../docs/reference/cli.md", reference.String())
 	if got := c.ok("--help"); !strings.Contains(got, "\n  demo ") || strings.Contains(got, "\n  man ") {
 		t.Errorf("demo is not shown, or the hidden verb is:\n%s", got)
 	}
@@ -144,7 +146,7 @@ func TestUsageErrors(t *testing.T) {
 
 // Every flag that takes a number or a duration reads it as settings are read, whatever its command.
 func TestFlagsReadAlike(t *testing.T) {
-	root := (&app{getenv: func(string) string { return "" }}).root()
+	root := rootCommand((&cli.App{Getenv: func(string) string { return "" }}))
 	seen := 0
 	var look func(*cobra.Command)
 	look = func(c *cobra.Command) {
@@ -196,8 +198,8 @@ func TestVersionAndCompletion(t *testing.T) {
 
 // docs/reference/output.md is what -o json and -o yaml print, by verb.
 func TestOutputDocument(t *testing.T) {
-	a := &app{getenv: func(string) string { return "" }}
-	root := a.root()
+	a := &cli.App{Getenv: func(string) string { return "" }}
+	root := rootCommand(a)
 	var b strings.Builder
 	b.WriteString("# Output of commands\n\n`--output text` (the default) and `wide` are for people and may change. `json` and `yaml` are for scripts: one\n" +
 		"schema, in which fields are added, but neither removed nor changed within a major version. `--json` is short for\n`-o json`; `-o help` prints a verb's schema and does nothing else.\n\n" +
@@ -210,22 +212,22 @@ func TestOutputDocument(t *testing.T) {
 		"With `-o json` an error is an object on standard error too:\n\n")
 	fields := func(of reflect.Type) {
 		b.WriteString("| field | type | what it is |\n|---|---|---|\n")
-		for _, f := range schemaOf(of) {
-			if f.doc == "" {
-				t.Errorf("%v: %s has no description", of, f.path)
+		for _, f := range cli.SchemaOf(of) {
+			if f.Doc == "" {
+				t.Errorf("%v: %s has no description", of, f.Path)
 			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.path, f.kind, f.doc)
+			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.Path, f.Kind, f.Doc)
 		}
 	}
-	fields(reflect.TypeFor[problemJSON]())
+	fields(reflect.TypeFor[cli.ProblemJSON]())
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
-		if v := a.views[c]; v != nil {
-			fmt.Fprintf(&b, "\n## %s\n\nJSON is %s.\n\n", c.CommandPath(), v.shows())
-			fields(v.schema)
-			if v.ofMany != nil {
+		if v := a.Views[c]; v != nil {
+			fmt.Fprintf(&b, "\n## %s\n\nJSON is %s.\n\n", c.CommandPath(), v.Shows())
+			fields(v.Schema)
+			if v.OfMany != nil {
 				b.WriteString("\nOf many records it is one object with their sum:\n\n")
-				fields(v.ofMany)
+				fields(v.OfMany)
 			}
 		}
 		for _, sub := range c.Commands() {
@@ -233,5 +235,5 @@ func TestOutputDocument(t *testing.T) {
 		}
 	}
 	walk(root)
-	golden(t, "../../../docs/reference/output.md", b.String())
+	clitest.Golden(t, "../../../docs/reference/output.md", b.String())
 }

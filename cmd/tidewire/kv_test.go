@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // A key-value store as its commands print it.
 func TestKV(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	var story strings.Builder
 	step := func(args string) {
 		r := c.run(strings.Fields(args)...)
@@ -53,5 +55,5 @@ func TestKV(t *testing.T) {
 	step("stream show users")
 	step("kv create users --history 2 --json")
 	step("__complete kv get u")
-	golden(t, "kv.txt", story.String())
+	clitest.Golden(t, "kv.txt", story.String())
 }

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -22,20 +24,20 @@ import (
 
 func TestLog(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "hello", "--key", "k", "--header", "h=v")
 	publishBatch(t, n.Addr().String(), "orders.new", "one", "\xff")
 	c.fails(problem.ExitDataDir, []string{"log", "verify", dir}, "a node runs on "+dir, fmt.Sprintf("process %d", os.Getpid()), "stop that process first")
 	c.fails(problem.ExitDataDir, []string{"log", "dump", filepath.Join(dir, "partitions", "1")}, "a node runs on "+dir)
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 
 	before := fingerprint(t, dir)
 	story := "$ tidewire log verify DIR\n" + c.ok("log", "verify", dir) + "$ tidewire log verify DIR/partitions/1 --json\n" +
 		c.ok("log", "verify", filepath.Join(dir, "partitions", "1"), "--json") + "$ tidewire log dump DIR/partitions/1\n" +
 		c.ok("log", "dump", filepath.Join(dir, "partitions", "1")) + "$ tidewire log dump DIR/partitions/1 --from 1 --json\n" +
 		c.ok("log", "dump", filepath.Join(dir, "partitions", "1"), "--from", "1", "--json")
-	golden(t, "log.txt", scrub(strings.ReplaceAll(story, dir, "DIR")))
+	clitest.Golden(t, "log.txt", scrub(strings.ReplaceAll(story, dir, "DIR")))
 	if out := c.ok("log", "dump", dir, "--from", "2", "--limit", "1"); !strings.Contains(out, `"\xff"`) || strings.Contains(out, "hello") {
 		t.Errorf("--from 2 --limit 1 prints %s", out)
 	}
@@ -128,12 +130,12 @@ func fingerprint(t *testing.T, dir string) map[string]string {
 // Damage is found, named exactly, and does not hide what is around it.
 func TestLogVerifyFindsDamage(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	c := newCLI(t, n)
 	for i := range 5 { // an entry each
 		c.ok("pub", "d", fmt.Sprintf("record %d", i))
 	}
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	part := filepath.Join(dir, "partitions", "1")
 	segments, err := filepath.Glob(filepath.Join(part, "*.seg"))
 	if err != nil || len(segments) != 1 {
@@ -163,20 +165,20 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 	if r.code != 1 || !strings.Contains(r.out, "DAMAGE: ") || !strings.Contains(r.out, "record 1") || !strings.Contains(r.out, "record 3") {
 		t.Errorf("exit code %d\n%s%s", r.code, r.out, r.err)
 	}
-	n = startNode(t, dir, true) // and a node serves what is around it, and says so
+	n = clitest.StartNode(t, dir, true) // and a node serves what is around it, and says so
 	c = newCLI(t, n)
 	note := "damaged on disk and not served, the rest is: d/0: offsets 2 to 2"
 	if out := c.ok("health"); !strings.Contains(out, " is ready\n") || !strings.Contains(out, note) {
 		t.Errorf("health says %q", out)
 	}
-	var nodes []healthJSON
-	if err := json.Unmarshal([]byte(c.ok("health", "-o", "json")), &nodes); err != nil || !slices.ContainsFunc(nodes[0].Checks, func(c checkJSON) bool { return c.OK && c.Note == note }) {
+	var nodes []cli.HealthJSON
+	if err := json.Unmarshal([]byte(c.ok("health", "-o", "json")), &nodes); err != nil || !slices.ContainsFunc(nodes[0].Checks, func(c cli.CheckJSON) bool { return c.OK && c.Note == note }) {
 		t.Errorf("health says %+v, %v", nodes, err)
 	}
 	if r := c.run("sub", "d", "--no-follow"); r.code != problem.ExitError || r.out != "record 0\nrecord 1\nrecord 3\nrecord 4\n" || !strings.Contains(r.err, "missing: ") {
 		t.Errorf("%+v", r)
 	}
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	if err := os.Remove(filepath.Join(part, "manifest")); err != nil {
 		t.Fatal(err)
 	}
@@ -188,13 +190,13 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 // What the catalog says there is, and the votes prove to have held something, must be there.
 func TestLogVerifyFindsMissing(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, false)
+	n := clitest.StartNode(t, dir, false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "kk", "--partitions", "2")
 	c.ok("stream", "create", "gone")
 	c.ok("pub", "kk", "x")
 	c.ok("stream", "rm", "gone", "--yes")
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	verify := func(code int, words ...string) {
 		t.Helper()
 		for _, verb := range []string{"verify", "dump"} {

@@ -1,7 +1,8 @@
 // Command tidewire runs a node, and has the commands to use and examine one.
 //
-// Each command has its own file. It turns its flags into a Config of the package that does the work. errors.go turns errors into
-// messages and exit codes.
+// root.go lists the commands. Each group of commands is a package in internal, with a file for each command. A command
+// turns its flags into a Config of the package that does the work. The tests that run commands are all here, because each
+// test binary links a whole node.
 package main
 
 import (
@@ -11,31 +12,32 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 )
 
 func main() {
 	broker.Built = currentVersion().Version
-	a := &app{
-		self:     os.Args[0],
-		in:       os.Stdin,
-		out:      os.Stdout,
-		err:      os.Stderr,
-		getenv:   getenv,
-		environ:  os.Environ,
-		exit:     os.Exit,
-		typed:    term.IsTerminal(int(os.Stdin.Fd())),
-		terminal: term.IsTerminal(int(os.Stderr.Fd())),
+	a := &cli.App{
+		Self:     os.Args[0],
+		In:       os.Stdin,
+		Out:      os.Stdout,
+		Err:      os.Stderr,
+		Getenv:   getenv,
+		Environ:  os.Environ,
+		Exit:     os.Exit,
+		Typed:    term.IsTerminal(int(os.Stdin.Fd())),
+		Terminal: term.IsTerminal(int(os.Stderr.Fd())),
 	}
 	plain := os.Getenv("NO_COLOR") != "" || os.Getenv("TERM") == "dumb"
 	if fd := int(os.Stdout.Fd()); term.IsTerminal(fd) {
-		a.outColor = !plain
-		a.width = 80
+		a.OutColor = !plain
+		a.Width = 80
 		if width, _, err := term.GetSize(fd); err == nil && width > 0 {
-			a.width = width
+			a.Width = width
 		}
 	}
-	a.color = a.terminal && !plain
-	os.Exit(a.run(os.Args[1:]))
+	a.Color = a.Terminal && !plain
+	os.Exit(run(a, os.Args[1:]))
 }
 
 // getenv is os.Getenv, but removes white space around the value, such as the carriage return from a file with Windows line ends.

@@ -2,18 +2,20 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 func TestMirrorOfCluster(t *testing.T) {
-	source := startNode(t, t.TempDir(), false)
-	from, to := newCLI(t, source), newCLI(t, startNode(t, t.TempDir(), false))
+	source := clitest.StartNode(t, t.TempDir(), false)
+	from, to := newCLI(t, source), newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	to.ok("context", "add", "production", "--server", source.Addr().String())
 	publish := func(first, end int) {
 		for i := first; i < end; i++ {
@@ -22,7 +24,7 @@ func TestMirrorOfCluster(t *testing.T) {
 	}
 	same := func(args ...string) {
 		t.Helper()
-		sorted := func(c *cli) []string { return slices.Sorted(strings.Lines(c.ok(args...))) }
+		sorted := func(c *shell) []string { return slices.Sorted(strings.Lines(c.ok(args...))) }
 		if want, got := sorted(from), sorted(to); !slices.Equal(want, got) || len(want) == 0 {
 			t.Fatalf("tidewire %v\nsource: %q\ntarget: %q", args, want, got)
 		}
@@ -55,8 +57,8 @@ func TestMirrorOfCluster(t *testing.T) {
 }
 
 func TestMirrorStopsAtAnotherStream(t *testing.T) {
-	source := startNode(t, t.TempDir(), true)
-	from, to, address := newCLI(t, source), newCLI(t, startNode(t, t.TempDir(), false)), source.Addr().String()
+	source := clitest.StartNode(t, t.TempDir(), true)
+	from, to, address := newCLI(t, source), newCLI(t, clitest.StartNode(t, t.TempDir(), false)), source.Addr().String()
 	from.typing("a\nb\nc\n").ok("pub", "events")
 	from.ok("stream", "purge", "events", "--before", "1", "--yes")
 	to.ok("mirror", "events", "--from", address, "--once")
@@ -64,7 +66,7 @@ func TestMirrorStopsAtAnotherStream(t *testing.T) {
 	from.ok("pub", "events", "anew")
 	to.fails(1, []string{"mirror", "events", "--from", address}, "made anew")
 	to.fails(1, []string{"mirror", "promote", "events", "--from", address, "--yes"}, "made anew")
-	stopNode(t, source)
+	clitest.StopNode(t, source)
 	if out := to.ok("mirror", "promote", "events", "--from", address, "--yes", "--timeout", "1s"); !strings.Contains(out, "it is not known how many") {
 		t.Error(out)
 	}
@@ -75,7 +77,7 @@ func TestMirrorStopsAtAnotherStream(t *testing.T) {
 
 // A mirror that runs tells its lag, and ends well with Ctrl-C.
 func TestMirrorFollows(t *testing.T) {
-	source, target := startNode(t, t.TempDir(), true), startNode(t, t.TempDir(), false)
+	source, target := clitest.StartNode(t, t.TempDir(), true), clitest.StartNode(t, t.TempDir(), false)
 	newCLI(t, source).ok("pub", "events", "a")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -91,44 +93,9 @@ func TestMirrorFollows(t *testing.T) {
 	if out := newCLI(t, target).ok("sub", "events", "--from", "first", "--count", "2"); out != "a\nb\n" {
 		t.Errorf("the target has %q", out)
 	}
-	if text, _, err := (*proof)(nil).get(t.Context(), l.Addr().String(), "/metrics"); err != nil || !strings.Contains(text, `tidewire_mirror_behind_seconds{stream="events"}`) {
+	if text, _, err := (*cli.Proof)(nil).Get(t.Context(), l.Addr().String(), "/metrics"); err != nil || !strings.Contains(text, `tidewire_mirror_behind_seconds{stream="events"}`) {
 		t.Errorf("metrics: %v\n%s", err, text)
 	}
 	p.signal(os.Interrupt)
 	p.ends(0, "is still a mirror")
-}
-
-func TestWithoutSecrets(t *testing.T) {
-	for given, want := range map[string]string{"nats://a:1": "nats://a:1", "tls://me:p,@ss@a:1": "tls://a:1", "nats://token@a,nats://token@b": "nats://b"} {
-		if got := withoutSecrets(given); got != want {
-			t.Errorf("%s: %s, want %s", given, got, want)
-		}
-	}
-}
-
-func TestKafkaURL(t *testing.T) {
-	for text, want := range map[string]string{
-		"kafka://a":                        "{false   [a:9092]}",
-		"kafka+tls://u:p%2C,@x@a:1, [::1]": "{true u p,,@x [a:1 [::1]:9092]}",
-		"kafka://a:1,kafka://b:2":          "{false   [a:1 b:2]}",
-		"kafka://":                         "", "kafka://a,": "", "kafka://a:65536": "", "kafka://a/topic": "", "kafkas://a": "",
-		"kafka://a,kafka+tls://b": "", "kafka://u:p@a,kafka://u:p@b": "",
-	} {
-		if got, ok := parseKafkaURL(text); ok != (want != "") || ok && fmt.Sprint(got) != want {
-			t.Errorf("%s: %v, %t", text, got, ok)
-		}
-	}
-}
-
-// The brokers of a URL are addresses, and come from the part that messages show.
-func FuzzKafkaURL(f *testing.F) {
-	f.Add("kafka+tls://u:p%2C@a:1,[::1]")
-	f.Fuzz(func(t *testing.T, text string) {
-		got, ok := parseKafkaURL(text)
-		for _, broker := range got.brokers {
-			if host, _, err := net.SplitHostPort(broker); ok && (err != nil || !strings.Contains(withoutSecrets(text), host)) {
-				t.Errorf("%q has the broker %q: %v", text, broker, err)
-			}
-		}
-	})
 }

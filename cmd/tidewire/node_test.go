@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -34,7 +36,7 @@ func scrubNode(s string) string {
 func TestNodeThatRuns(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "c.yaml")
-	writeFile(t, file, "limits: {max-requests: 9}\n")
+	clitest.WriteFile(t, file, "limits: {max-requests: 9}\n")
 	p := spawn(t, "", "server", "--config", file, "--data", filepath.Join(dir, "data"), "--listen", "127.0.0.1:0")
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = p.ready()
@@ -51,17 +53,17 @@ func TestNodeThatRuns(t *testing.T) {
 	step("health --quiet")
 	step("health -o yaml")
 	step("config reload")
-	writeFile(t, file, "limits: {max-requests: 10}\nstorage: {segment-bytes: 8MiB}\n")
+	clitest.WriteFile(t, file, "limits: {max-requests: 10}\nstorage: {segment-bytes: 8MiB}\n")
 	step("config reload")
-	writeFile(t, file, "limits: {max-requests: 11}\n")
+	clitest.WriteFile(t, file, "limits: {max-requests: 11}\n")
 	step("config reload -o json")
-	writeFile(t, file, "limts: {max-requests: 11}\n")
+	clitest.WriteFile(t, file, "limts: {max-requests: 11}\n")
 	step("config reload")
 	step("config show --node --config x")
 	step("config show --node --log-level info")
 	step("config show --server x")
 	step("health --wait -1s")
-	golden(t, "node.txt", story.String())
+	clitest.Golden(t, "node.txt", story.String())
 
 	var settings []shownSetting
 	if err := json.Unmarshal([]byte(c.ok("config", "show", "--node", "--origin", "-o", "json")), &settings); err != nil {
@@ -97,7 +99,7 @@ func TestNodeThatRuns(t *testing.T) {
 
 // A configuration is shown and reloaded by nodes that have one.
 func TestNodeWithoutSettings(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.fails(problem.ExitError, []string{"config", "reload"}, "error TW-4105: the configuration was not reloaded")
 	c.fails(problem.ExitError, []string{"config", "show", "--node"}, "error TW-4105: ")
 }
@@ -116,11 +118,11 @@ func TestAdminElsewhere(t *testing.T) {
 		t.Errorf("health says %q", out)
 	}
 	c.ok("node", "show")
-	_, version, err := (*proof)(nil).get(t.Context(), c.env["TIDEWIRE_SERVER"], "/version")
+	_, version, err := (*cli.Proof)(nil).Get(t.Context(), c.env["TIDEWIRE_SERVER"], "/version")
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin := (*proof)(nil).adminAddress(t.Context(), c.env["TIDEWIRE_SERVER"])
+	admin := (*cli.Proof)(nil).AdminAddress(t.Context(), c.env["TIDEWIRE_SERVER"])
 	if version.StatusCode != http.StatusMisdirectedRequest || admin == "" {
 		t.Fatalf("%s, %q", version.Status, admin)
 	}
@@ -129,7 +131,7 @@ func TestAdminElsewhere(t *testing.T) {
 	c.ok("node", "show", "--server", newDetour(t, admin, "").address) // it ends the connection in another way
 
 	// Behind a port mapping the address that the node names leads nowhere, or to another cluster.
-	other := newCLI(t, startNode(t, t.TempDir(), false))
+	other := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	other.ok("stream", "create", "orders")
 	for named, why := range map[string]string{"127.0.0.1:00001": "connection refused", other.env["TIDEWIRE_SERVER"]: "a node of another cluster answers there"} {
 		mapped := newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, named).address
@@ -141,7 +143,7 @@ func TestAdminElsewhere(t *testing.T) {
 	c.fails(problem.ExitError, []string{"health", "--server", newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, "127.0.0.1:00001").address}, "error TW-5012: ", "names 127.0.0.1:00001")
 	other.ok("stream", "show", "orders")
 	gone := healthServer(t, func() (int, string) { return http.StatusMisdirectedRequest, "" })
-	c.fails(problem.ExitError, []string{"health", "--server", gone}, errNoHealth.Error())
+	c.fails(problem.ExitError, []string{"health", "--server", gone}, "the answer is not the health report of a node")
 }
 
 // healthServer answers what say gives.
@@ -181,17 +183,17 @@ func TestHealth(t *testing.T) {
 	if !strings.Contains(r.err, "error TW-6035: "+failing+" is not ready\n  why: disk: full: 0 B free\n") {
 		t.Errorf("it says %q", r.err)
 	}
-	c.fails(problem.ExitError, []string{"health", "--server", other}, "TW-5010", "no answer from "+other, errNoHealth.Error())
+	c.fails(problem.ExitError, []string{"health", "--server", other}, "TW-5010", "no answer from "+other, "the answer is not the health report of a node")
 	c.fails(problem.ExitError, []string{"health", "--server", ready + "," + failing}, failing+" is not ready")
 	if out := c.ok("health", "--server", later, "--wait", "30s"); out != later+" is ready\n  loops  ok\n  disk   ok\n" {
 		t.Errorf("--wait shows %q", out)
 	}
-	var nodes []healthJSON
+	var nodes []cli.HealthJSON
 	r = c.run("health", "--server", failing+","+ready, "-o", "json")
 	if err := json.Unmarshal([]byte(r.out), &nodes); err != nil || r.code != problem.ExitError || len(nodes) != 2 || nodes[0].Ready || !nodes[1].Ready {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if got := nodes[0].Checks[1]; got != (checkJSON{Name: "disk", Reason: "full: 0 B free\nof 1 GiB"}) {
+	if got := nodes[0].Checks[1]; got != (cli.CheckJSON{Name: "disk", Reason: "full: 0 B free\nof 1 GiB"}) {
 		t.Errorf("the check is %+v", got)
 	}
 }

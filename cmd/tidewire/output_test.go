@@ -15,11 +15,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mattn/go-runewidth"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/problem"
 )
@@ -27,7 +27,7 @@ import (
 // Every verb that shows things, in every format.
 func TestFormats(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, false)
+	n := clitest.StartNode(t, dir, false)
 	c := newCLI(t, n)
 	var story strings.Builder
 	step := func(args string) {
@@ -49,19 +49,19 @@ func TestFormats(t *testing.T) {
 	for i, f := range formats {
 		step(fmt.Sprintf("stream rm s%d --yes -o %s", i, f))
 	}
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	for _, f := range formats {
 		step("log verify " + dir + "/partitions/1 -o " + f)
 	}
 	for _, verb := range []string{"stream rm", "pub", "log dump", "context ls"} {
 		step(verb + " -o help")
 	}
-	golden(t, "formats.txt", story.String())
+	clitest.Golden(t, "formats.txt", story.String())
 }
 
 // JSON and YAML say the same, of every verb.
 func TestYAMLIsJSON(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("stream", "create", "a", "--max-records", "18446744073709551615")
 	c.ok("stream", "create", "yes") // a word that YAML must quote
 	for _, verb := range []string{"version", "stream ls", "stream show yes", "explain ls", "context ls", "bench pub --subject a --records 10 --warmup 0"} {
@@ -102,7 +102,7 @@ func shapeOf(v any) string {
 
 // On a terminal tables are cut to its width; colour is there only if wanted.
 func TestTerminal(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "orders", "--subject", "orders.>", "--subject", "returns.of.a.rather.long.name.>", "--max-age", "30d", "--max-bytes", "10GiB")
 	c.ok("context", "add", "a", "--server", "a.example.org,b.example.org,c.example.org,d.example.org,e.example.org", "--description", "grün und ünï 日本語の説明です")
@@ -125,7 +125,7 @@ func TestTerminal(t *testing.T) {
 			}
 		}
 	}
-	golden(t, "terminal.txt", story.String())
+	clitest.Golden(t, "terminal.txt", story.String())
 	c.color = true
 	if out := c.ok("stream", "ls"); !strings.HasPrefix(out, "\x1b[1mNAME") {
 		t.Errorf("on a terminal with colour: %q", out)
@@ -144,7 +144,7 @@ func TestTerminal(t *testing.T) {
 
 // What the shells ask for: names that a node and the contexts have.
 func TestCompletion(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "alpha")
 	c.ok("stream", "create", "beta", "--subject", "b.>")
@@ -193,7 +193,7 @@ func TestCompletion(t *testing.T) {
 
 // bash itself completes a stream's name, by the script that completion prints.
 func TestCompletionInBash(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "alpha")
 	dir := t.TempDir()
@@ -233,26 +233,7 @@ func TestManualPages(t *testing.T) {
 	c.fails(problem.ExitError, []string{"man", "/dev/null/x"}, "TW-6")
 }
 
-func TestPace(t *testing.T) {
-	for _, x := range []struct {
-		done, total int64
-		took        time.Duration
-		want        string
-	}{
-		{0, 0, 7 * time.Second, ", 7s"},
-		{25, 100, 10 * time.Second, ", 10s, 30s left"},
-		{25, 100, time.Second, ", 1s"},
-		{100, 100, 10 * time.Second, ", 10s"},
-		{0, 100, 10 * time.Second, ", 10s"},
-		{200, 100, 10 * time.Second, ", 10s"},
-	} {
-		if got := pace(x.done, x.total, x.took); got != x.want {
-			t.Errorf("%d of %d after %v: %q, want %q", x.done, x.total, x.took, got, x.want)
-		}
-	}
-}
-
-// Only main knows the files of the process. All other code prints through a safeOutput.
+// Only main knows the files of the process. All other code prints through a cli.SafeOutput.
 func TestNothingPrintsPastTheApp(t *testing.T) {
 	set, files := sources(t)
 	delete(files, "main.go")
@@ -262,15 +243,5 @@ func TestNothingPrintsPastTheApp(t *testing.T) {
 				t.Errorf("%s: print to app.out or app.err, which escape control characters", set.Position(n.Pos()))
 			}
 		}
-	}
-}
-
-// Escapes count toward the width of a column, and colour does not.
-func TestTableEscapes(t *testing.T) {
-	var out strings.Builder
-	a := &app{out: &safeOutput{w: &out}, outColor: true}
-	a.table([][]string{{"a\n\x1b", "1"}, {a.bad("b\t"), "2"}})
-	if want := `a\n\x1b  1` + "\n\x1b[31m" + `b\t` + "\x1b[0m      2\n"; out.String() != want {
-		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -26,7 +28,7 @@ type process struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	out    *bufio.Reader
-	err    buffer
+	err    clitest.Buffer
 	exited chan struct{}
 }
 
@@ -194,11 +196,11 @@ func TestPubOutlivesTheNode(t *testing.T) {
 	p := spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0", "--dev")
 	address := p.ready()
 	r, w := io.Pipe()
-	var out, stderr buffer
-	a := &app{in: r, out: &out, err: &stderr, getenv: func(string) string { return "" }}
+	var out, stderr clitest.Buffer
+	a := &cli.App{In: r, Out: &out, Err: &stderr, Getenv: func(string) string { return "" }}
 	done := make(chan int)
 	go func() {
-		done <- a.run([]string{"pub", "s", "-", "--server", address, "--timeout", "1m", "--batch-records", "10", "--json"})
+		done <- run(a, []string{"pub", "s", "-", "--server", address, "--timeout", "1m", "--batch-records", "10", "--json"})
 	}()
 	var want strings.Builder
 	write := func(from, to int) {
@@ -231,7 +233,7 @@ func TestPubOutlivesTheNode(t *testing.T) {
 
 func TestServerRefusedDirectory(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, false)
+	n := clitest.StartNode(t, dir, false)
 	spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "the node did not start", fmt.Sprintf("in use by process %d", os.Getpid()))
 
 	foreign := t.TempDir()
@@ -281,9 +283,9 @@ func TestServerRefusedContents(t *testing.T) {
 		},
 	} {
 		dir := t.TempDir()
-		n := startNode(t, dir, true)
+		n := clitest.StartNode(t, dir, true)
 		newCLI(t, n).ok("pub", "s", "x")
-		stopNode(t, n)
+		clitest.StopNode(t, n)
 		if err := harm(dir); err != nil {
 			t.Fatal(err)
 		}
@@ -319,7 +321,7 @@ func TestDev(t *testing.T) {
 		}
 		story.WriteString(line + "\n")
 	}
-	golden(t, "dev.txt", scrub(strings.NewReplacer(dir, "DIR", os.Args[0], "tidewire").Replace(story.String())))
+	clitest.Golden(t, "dev.txt", scrub(strings.NewReplacer(dir, "DIR", os.Args[0], "tidewire").Replace(story.String())))
 	c := newCLI(t, nil)
 	c.ok("pub", "orders.new", "hello", "--server", address)
 	if got := c.ok("sub", "orders.>", "--count", "1", "--server", address); got != "hello\n" {
@@ -370,7 +372,7 @@ func TestDevTLS(t *testing.T) {
 
 // A client that is told to stop ends in good order, and says what it did.
 func TestSubInterrupted(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	newCLI(t, n).ok("pub", "s", "x")
 	p := spawn(t, "", "sub", "s", "--server", n.Addr().String())
 	if got := p.line(); got != "x" {
@@ -412,7 +414,7 @@ func interruptedReading(t *testing.T, in *os.File, meanwhile func(), args ...str
 	}
 	cmd := exec.Command(self, args...)
 	cmd.Env, cmd.Stdin = append(os.Environ(), asBinary+"=1"), in
-	var out buffer
+	var out clitest.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -428,7 +430,7 @@ func interruptedReading(t *testing.T, in *os.File, meanwhile func(), args ...str
 
 // pub that waits for a line stores what it has read when it is told to stop.
 func TestPubInterrupted(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	stored := func() {
 		if got := newCLI(t, n).ok("sub", "s", "--count", "1"); got != "one\n" { // a line is stored when it comes
 			t.Errorf("stored is %q", got)
@@ -442,7 +444,7 @@ func TestPubInterrupted(t *testing.T) {
 
 // Half a line is no record, and pub that is told to stop behind one does not end as if all were stored.
 func TestPubInterruptedWithinALine(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	stored := func() { newCLI(t, n).ok("sub", "s", "--count", "1") }
 	code, said := interrupted(t, []byte("one\ntw"), stored, "pub", "s", "-", "--server", n.Addr().String())
 	if code != problem.ExitInterrupted || !strings.Contains(said, "line 1 is stored") {
@@ -455,7 +457,7 @@ func TestPubInterruptedWithinALine(t *testing.T) {
 
 // pub that is told to stop in the middle of its input says where to go on, and does not end as if it were done.
 func TestPubInterruptedInTheMiddle(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	file := filepath.Join(t.TempDir(), "lines")
 	if err := os.WriteFile(file, bytes.Repeat([]byte("line\n"), 20_000_000), 0o600); err != nil {
 		t.Fatal(err)
@@ -476,7 +478,7 @@ func TestPubInterruptedInTheMiddle(t *testing.T) {
 
 // pub --whole that waits for the end of its input has stored nothing when it is told to stop.
 func TestPubWholeInterrupted(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	input := make([]byte, 512<<10) // more than a pipe holds: when it is written, pub is reading
 	code, said := interrupted(t, input, func() {}, "pub", "s", "--whole", "--server", n.Addr().String())
 	if code != problem.ExitInterrupted || !strings.Contains(said, "nothing was stored") {
@@ -563,7 +565,7 @@ func commandLines() string {
 
 // What cannot be written is an error.
 func TestOutputFails(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	newCLI(t, n).ok("pub", "s", "x")
 	for _, args := range [][]string{{"pub", "s", "x"}, {"stream", "ls"}, {"stream", "show", "s"}, {"sub", "s", "--count", "1"}} {
 		spawn(t, `exec "$@" >/dev/full`, append(args, "--server", n.Addr().String())...).ends(problem.ExitError, "error TW-6003: ", "no space left")
@@ -585,7 +587,7 @@ func TestDemoRefusesText(t *testing.T) {
 
 // The check of the demo can fail.
 func TestDemoCheckFinds(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	text := filepath.Join(t.TempDir(), "text")
 	check := func(content, passes string, words ...string) {

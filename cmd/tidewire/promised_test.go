@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -49,7 +50,7 @@ func TestPromisedNames(t *testing.T) {
 
 // commandNames lists the commands with their aliases, flags and JSON fields, and the exit codes.
 func commandNames() (names []string) {
-	a := &app{getenv: func(string) string { return "" }}
+	a := &cli.App{Getenv: func(string) string { return "" }}
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
 		path := c.CommandPath()
@@ -69,32 +70,32 @@ func commandNames() (names []string) {
 		}
 		c.LocalFlags().VisitAll(add)
 		c.InheritedFlags().VisitAll(add)
-		if v := a.views[c]; v != nil {
-			names = append(names, fmt.Sprintf("json %s: %s", path, v.shows()))
-			names = append(names, fieldNames(path, v.schema)...)
-			if v.ofMany != nil {
-				names = append(names, fieldNames(path+", of many", v.ofMany)...)
+		if v := a.Views[c]; v != nil {
+			names = append(names, fmt.Sprintf("json %s: %s", path, v.Shows()))
+			names = append(names, fieldNames(path, v.Schema)...)
+			if v.OfMany != nil {
+				names = append(names, fieldNames(path+", of many", v.OfMany)...)
 			}
 		}
 		for _, sub := range c.Commands() {
 			walk(sub)
 		}
 	}
-	walk(a.root())
+	walk(rootCommand(a))
 	for name, code := range map[string]int{"error": problem.ExitError, "usage": problem.ExitUsage, "no input": problem.ExitNoInput, "write": problem.ExitWrite, "data directory": problem.ExitDataDir,
 		"full": problem.ExitFull, "read-only": problem.ExitReadOnly, "configuration": problem.ExitConfig, "lost": problem.ExitLost, "removed": problem.ExitRemoved, "interrupted": problem.ExitInterrupted} {
 		names = append(names, fmt.Sprintf("exit %d: %s", code, name))
 	}
-	return append(names, fieldNames("of an error", reflect.TypeFor[problemJSON]())...)
+	return append(names, fieldNames("of an error", reflect.TypeFor[cli.ProblemJSON]())...)
 }
 
 // fieldNames lists the JSON fields of a type. A field that is always there has a second line, so it cannot become optional.
 func fieldNames(owner string, of reflect.Type) (names []string) {
-	for _, f := range schemaOf(of) {
-		kind, optional := strings.CutSuffix(f.kind, ", may be missing")
-		names = append(names, fmt.Sprintf("json %s: %s is %s", owner, f.path, kind))
+	for _, f := range cli.SchemaOf(of) {
+		kind, optional := strings.CutSuffix(f.Kind, ", may be missing")
+		names = append(names, fmt.Sprintf("json %s: %s is %s", owner, f.Path, kind))
 		if !optional {
-			names = append(names, fmt.Sprintf("json %s: %s is always there", owner, f.path))
+			names = append(names, fmt.Sprintf("json %s: %s is always there", owner, f.Path))
 		}
 	}
 	return names

@@ -6,12 +6,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/recordjson"
@@ -19,7 +21,7 @@ import (
 
 // Everything that may stand in a record comes back as it was.
 func TestBytesComeBack(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	lines := []string{"", " ", "\r", "\x00\x01", "\xff\xfe", "grün €", strings.Repeat("x", 900_000), `{"a":"b"}`, "\t"}
 	in := strings.Join(lines, "\n") + "\n"
 	if got := c.typing(in).ok("pub", "bytes", "-", "--quiet", "--compress", "--batch-bytes", "64KiB"); got != "" {
@@ -57,7 +59,7 @@ func TestBytesComeBack(t *testing.T) {
 
 // Text that begins with a byte-order mark is stored in UTF-8; all else comes back to the byte, but for a last line that does not end.
 func TestPubText(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	for i, x := range []struct{ in, out, note string }{
 		{"\xff\xfeo\x00r\x00\n\x00\xac\x20\n\x00", "or\n€\n", ""},
 		{"\xfe\xff\x00a\x00\r\x00\n", "a\r\n", "the lines end in CR LF"},
@@ -82,7 +84,7 @@ func TestPubText(t *testing.T) {
 }
 
 func TestPubLines(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	var in strings.Builder
 	for i := range 20_000 {
@@ -114,14 +116,15 @@ func TestPubLines(t *testing.T) {
 }
 
 func TestPubRefused(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.fails(problem.ExitUsage, []string{"pub", "a b", "x"}, "space")
 	c.fails(problem.ExitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
 	c.fails(problem.ExitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "room for 1,048,5", "split it")
 	c.fails(problem.ExitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
 	// Far too long for the reader, and just too long with what a record needs besides: it is said in the same words.
-	limit := valueLimit(&client.Message{Subject: "a"}, 1<<20)
+	room := regexp.MustCompile(`room for ([\d,]+)`).FindStringSubmatch(c.run("pub", "a", strings.Repeat("x", 1<<20)).err)
+	limit := sure(strconv.Atoi(strings.ReplaceAll(room[1], ",", "")))
 	for _, n := range []int{2 << 20, limit + 1} {
 		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
 		over.fails(problem.ExitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
@@ -135,7 +138,7 @@ func TestPubRefused(t *testing.T) {
 
 // All of the input as one record, whatever is in it.
 func TestPubWhole(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	in := "one\ntwo\x00\n\n"
 	c.typing(in).ok("pub", "s", "--whole", "--quiet")
 	c.typing("").ok("pub", "s", "-", "--whole", "--quiet")
@@ -155,7 +158,7 @@ func TestPubWhole(t *testing.T) {
 
 // What sub --json prints is published again as it was, to the same subjects or to another.
 func TestPubFromJSON(t *testing.T) {
-	from, to := newCLI(t, startNode(t, t.TempDir(), true)), newCLI(t, startNode(t, t.TempDir(), true))
+	from, to := newCLI(t, clitest.StartNode(t, t.TempDir(), true)), newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	from.typing("\xff\x00\nplain\n").ok("pub", "a.x", "--key", "k\xff", "--header", "n=\xfe", "--header", "n=2", "--quiet")
 	from.typing(`{"subject":"a.y","value":"old","time":"2001-02-03T04:05:06.789Z"}`+"\n\n").ok("pub", "--from-json", "-", "--quiet")
 	printed := from.ok("sub", "a.>", "--no-follow", "--json", "--quiet")
@@ -184,14 +187,14 @@ func TestPubFromJSON(t *testing.T) {
 
 // Whatever ends pub early, it says which lines are stored, and ends at once.
 func TestPubSaysWhatIsStored(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "s")
 	r, w := io.Pipe()
-	var out, stderr buffer
-	a := &app{in: r, out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+	var out, stderr clitest.Buffer
+	a := &cli.App{In: r, Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 	done := make(chan int)
-	go func() { done <- a.run([]string{"pub", "s", "-", "--timeout", "5m"}) }()
+	go func() { done <- run(a, []string{"pub", "s", "-", "--timeout", "5m"}) }()
 	lines := func(s string) {
 		if _, err := w.Write([]byte(s)); err != nil {
 			t.Error(err)
@@ -218,12 +221,4 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-", "-o", "json"}, `"stored_lines": 0`, `"next_line": 1`)
 	c.ok("stream", "create", "t")
 	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(problem.ExitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
-}
-
-func TestFateNamesEveryLine(t *testing.T) {
-	got := (&tracker{ackedUpTo: 3, failedFrom: 4, unknownFrom: 7, unknownUpTo: 9}).fate().Text
-	if want := "lines 1-3 are stored; lines 4-6 are not; lines 7-9 may or may not be: " +
-		"look with `tidewire sub`, then publish each line that is missing"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
 }

@@ -4,17 +4,20 @@ import (
 	"fmt"
 	"io"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // pub in a pipe goes on when the stream is deleted and made again, also with a line that comes in between.
 func TestPubOfStreamMadeAnew(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("stream", "create", "flow")
 	in, lines := io.Pipe()
-	var out, stderr buffer
-	a := &app{in: in, out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+	var out, stderr clitest.Buffer
+	a := &cli.App{In: in, Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 	done := make(chan int)
-	go func() { done <- a.run([]string{"pub", "flow.x", "-"}) }()
+	go func() { done <- run(a, []string{"pub", "flow.x", "-"}) }()
 	fmt.Fprintln(lines, "1")
 	if got := c.ok("sub", "flow.x", "--count", "1"); got != "1\n" {
 		t.Fatal(got)

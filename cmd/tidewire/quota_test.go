@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // limits returns the limits of all quotas, without their use.
-func (c *cli) limits() (text string) {
+func (c *shell) limits() (text string) {
 	c.t.Helper()
 	var all []quotaJSON
 	if err := json.Unmarshal([]byte(c.ok("quota", "ls", "--json")), &all); err != nil {
@@ -26,7 +26,7 @@ func (c *cli) limits() (text string) {
 }
 
 func TestQuotaCommands(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	for _, x := range []struct{ args, says, limits string }{
 		{"set shop --publish-bytes 1MiB/s --streams 1_000", "quota of shop: publish_bytes 1.00 MiB/s, streams 1,000", "shop publish_bytes 1048576; shop streams 1000; "},
 		{"set shop --streams none --stored-bytes 10GB", "stored_bytes", "shop publish_bytes 1048576; shop stored_bytes 10000000000; "},
@@ -55,16 +55,9 @@ func TestQuotaCommands(t *testing.T) {
 	}
 }
 
-func TestQuotaRowsShowUse(t *testing.T) {
-	q := toQuotaJSON(&adminv1.Quota{Who: "shop", Limits: &adminv1.QuotaAmounts{ReadRecords: 10, Streams: 2}, Used: &adminv1.QuotaAmounts{Streams: 2, Connections: 7}, Reached: []string{"streams"}})
-	if got := fmt.Sprint(new(app).quotaRows([]quotaJSON{q})[1:]); got != "[[shop read_records 10/s 0/s no] [shop streams 2 2 yes]]" {
-		t.Error(got)
-	}
-}
-
 // A restore adds the quotas that the cluster lacks, and leaves the others.
 func TestBackupHasQuotas(t *testing.T) {
-	c, store := newCLI(t, startNode(t, t.TempDir(), false)), t.TempDir()
+	c, store := newCLI(t, clitest.StartNode(t, t.TempDir(), false)), t.TempDir()
 	c.ok("quota", "set", "billing", "--streams", "1")
 	c.ok("quota", "set", "shop", "--streams", "2")
 	c.ok("backup", "create", store)

@@ -4,54 +4,43 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/access"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/apply"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cluster"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/contexts"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/copies"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/examine"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/records"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/serve"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streams"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
-// app has the inputs, outputs and environment of a command.
-type app struct {
-	self     string // the name by which this program was called
-	in       io.Reader
-	out      io.Writer // results
-	err      io.Writer // errors, questions and other messages
-	getenv   func(string) string
-	environ  func() []string // nil: empty
-	exit     func(code int)  // ends the process at once, without running deferred functions
-	typed    bool            // in is a terminal, so a user can answer questions
-	terminal bool            // err is a terminal
-	color    bool            // use colour in err
-	outColor bool            // use colour in out
-	width    int             // width of the terminal at out, in cells; 0 if out is not a terminal
-
-	colors string                   // --color
-	format string                   // --output
-	bars   barFlags                 // --progress, --no-progress
-	views  map[*cobra.Command]*view // by command
-}
-
 // run does what args say and returns the exit code.
-func (a *app) run(args []string) int {
-	out := &safeOutput{w: a.out}
-	a.out, a.err = out, &safeOutput{w: a.err}
-	root := a.root()
+func run(a *cli.App, args []string) int {
+	built := currentVersion()
+	a.Version, a.Commit = built.Version, built.Commit
+	outputErr := a.EscapeOutput()
+	root := rootCommand(a)
 	if len(args) > 0 && strings.HasPrefix(args[0], "__complete") {
 		plainUsage(root)
 	}
 	root.SetArgs(append([]string{}, args...)) // not nil: cobra would take the process's own
 	err := root.ExecuteContext(context.Background())
-	if failed := out.failed(); err == nil && failed != nil {
+	if failed := outputErr(); err == nil && failed != nil {
 		err = &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: failed}
 	}
-	return a.report(err)
+	return a.Report(err)
 }
 
 // plainUsage takes the backticks out of the help of flags, with which --help marks the value's name: completion shows it as it is.
@@ -77,21 +66,21 @@ const rootExample = `  tidewire dev                          # run a node in thi
   tidewire stream ls                    # list the streams
   tidewire bench pub                    # measure how fast the node is`
 
-func (a *app) root() *cobra.Command {
+func rootCommand(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "tidewire",
 		Short:         "a durable streaming broker",
 		Long:          rootLong,
 		Example:       rootExample,
-		SilenceErrors: true, // said by report
+		SilenceErrors: true, // printed by Report
 		SilenceUsage:  true,
 	}
-	root.SetIn(a.in)
-	root.SetOut(a.out)
-	root.SetErr(a.err)
+	root.SetIn(a.In)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if onlyGroups(c) && c.Flags().NArg() > 0 { // the flag belongs to a command that is misspelt
-			return verbs(c, c.Flags().Args())
+		if cli.OnlyGroups(c) && c.Flags().NArg() > 0 { // the flag belongs to a command that is misspelt
+			return cli.Subcommands(c, c.Flags().Args())
 		}
 		if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 			if why, ok := errors.AsType[*config.ValueError](err); ok { // it names the value
@@ -103,25 +92,25 @@ func (a *app) root() *cobra.Command {
 				err = fmt.Errorf("%w; did you mean --%s?", err, near)
 			}
 		}
-		return usage(c, err)
+		return cli.Usage(c, err)
 	})
-	a.colors = "auto"
-	choose(root, root.PersistentFlags(), &a.colors, "color", "", []string{"auto", "always", "never"},
+	a.Colors = "auto"
+	cli.Choose(root, root.PersistentFlags(), &a.Colors, "color", "", []string{"auto", "always", "never"},
 		"`WHEN` to use colour: auto, always, never; auto respects NO_COLOR and TERM=dumb")
 	var version bool
 	root.Flags().BoolVar(&version, "version", false, "print the version, as tidewire version does")
 	root.RunE = func(c *cobra.Command, args []string) error {
 		if version && len(args) == 0 {
-			fmt.Fprint(a.out, currentVersion())
+			fmt.Fprint(a.Out, currentVersion())
 			return nil
 		}
-		return verbs(c, args)
+		return cli.Subcommands(c, args)
 	}
 	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
 		config.UnsetEmpty(c.Flags())
-		if a.colors != "auto" {
-			a.color = a.colors == "always"
-			a.outColor = a.color
+		if a.Colors != "auto" {
+			a.Color = a.Colors == "always"
+			a.OutColor = a.Color
 		}
 	}
 	root.AddGroup(
@@ -135,17 +124,25 @@ func (a *app) root() *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	add("node", a.devCommand(), a.serverCommand(), a.configCommand(), a.certCommand())
-	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.partitionCommand(), a.consumerCommand(), a.clientCommand(), a.kvCommand(), a.contextCommand(), a.nodeCommand(), a.clusterCommand(), a.autopilotCommand(),
-		a.backupCommand(), a.mirrorCommand(), a.aclCommand(), a.quotaCommand(), a.tokenCommand(), a.applyCommand(), a.exportCommand())
-	add("look", a.healthCommand(), a.whyCommand(), a.topCommand(), a.forecastCommand(), a.benchCommand(), a.logCommand(), a.explainCommand(), a.generateCommand(), a.demoCommand())
-	root.AddCommand(a.versionCommand(), a.manCommand(root))
+	add("node",
+		serve.DevCommand(a), serve.ServerCommand(a), serve.ConfigCommand(a), access.CertCommand(a))
+	add("use",
+		records.PubCommand(a), records.SubCommand(a), streams.Command(a), cluster.PartitionCommand(a),
+		consumers.Command(a), access.ClientCommand(a), records.KVCommand(a), contexts.Command(a),
+		cluster.NodeCommand(a), cluster.Command(a), cluster.AutopilotCommand(a), copies.BackupCommand(a),
+		copies.MirrorCommand(a), access.ACLCommand(a), access.QuotaCommand(a), access.TokenCommand(a),
+		apply.Command(a), apply.ExportCommand(a))
+	add("look",
+		examine.HealthCommand(a), examine.WhyCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
+		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),
+		serve.DemoCommand(a))
+	root.AddCommand(versionCommand(a), manCommand(a, root))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	a.explainCompletion(root)
+	explainCompletion(a, root)
 	refuseHelp(root)
-	a.refuseUnknown(root)
-	refuseRepeats(root)
+	a.RefuseUnknown(root)
+	cli.RefuseRepeats(root)
 	typeFlags(root)
 	return root
 }
@@ -168,65 +165,11 @@ func refuseHelp(root *cobra.Command) {
 		c.Run, c.RunE = nil, func(_ *cobra.Command, args []string) error {
 			about, rest, _ := root.Find(args) // rest begins with the first unknown word
 			if len(rest) > 0 {
-				return verbs(about, rest)
+				return cli.Subcommands(about, rest)
 			}
 			about.InitDefaultHelpFlag() // so that the text is the same as that of --help
 			return about.Help()
 		}
-	}
-}
-
-// verbs runs a command that only has subcommands: it prints the help, or the error for an unknown subcommand.
-func verbs(c *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return c.Help()
-	}
-	what := "command"
-	if c.HasParent() {
-		what = c.Name() + " command"
-	}
-	p := &problem.Error{ID: explain.UnknownVerb, What: fmt.Sprintf("there is no %s %q", what, args[0]), Code: problem.ExitUsage,
-		Todo: fmt.Sprintf("see %s --help", c.CommandPath())}
-	if near := c.SuggestionsFor(args[0]); len(near) > 0 {
-		p.Todo = "did you mean " + c.CommandPath() + " " + strings.Join(near, ", or "+c.CommandPath()+" ") + "?"
-	}
-	return p
-}
-
-// countsArguments is the annotation of a command with subcommands whose arguments are checked like those of a command without.
-const countsArguments = "counts arguments"
-
-// onlyGroups reports whether an argument that c does not want is probably a misspelt subcommand.
-func onlyGroups(c *cobra.Command) bool {
-	return c.HasSubCommands() && c.Annotations[countsArguments] == ""
-}
-
-// refuseUnknown makes wrong arguments of c and of its subcommands usage errors.
-func (a *app) refuseUnknown(c *cobra.Command) {
-	c.SuggestionsMinimumDistance = 2
-	if onlyGroups(c) {
-		c.Args = cobra.ArbitraryArgs
-		if c.Run == nil && c.RunE == nil {
-			c.RunE = verbs
-		}
-	} else if check := c.Args; check != nil {
-		c.Args = func(c *cobra.Command, args []string) error {
-			if v := a.views[c]; v != nil && v.is(formatSchema) {
-				v.printSchema()
-				return problem.Silent(0)
-			}
-			switch err := check(c, args); {
-			case err == nil:
-				return nil
-			case len(args) == 0:
-				return usage(c, fmt.Errorf("an argument is missing: the usage is %s", c.UseLine()))
-			default:
-				return usage(c, fmt.Errorf("%s: the usage is %s", prose.Plural(len(args), "argument"), c.UseLine()))
-			}
-		}
-	}
-	for _, sub := range c.Commands() {
-		a.refuseUnknown(sub)
 	}
 }
 
@@ -238,13 +181,4 @@ func flagNames(c *cobra.Command) (names []string) {
 		}
 	})
 	return names
-}
-
-// usage returns err as a usage error of the command c.
-func usage(c *cobra.Command, err error) error {
-	if p := new(problem.Error); errors.As(err, &p) {
-		return err
-	}
-	return &problem.Error{ID: explain.Usage, What: c.CommandPath() + " was not called right", Err: err, Code: problem.ExitUsage,
-		Todo: "see " + c.CommandPath() + " --help"}
 }

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -16,7 +18,7 @@ import (
 // TestSecretsStaySecret plants a token, the cluster's secret and private keys, and searches for them in everything that a node and commands
 // print: results, errors, logs, metrics, settings, profiles, the arguments of processes, and the dump of a node that is killed with SIGQUIT.
 func TestSecretsStaySecret(t *testing.T) {
-	_, certs := authority(t)
+	_, certs := clitest.Authority(t)
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	const clusterSecret = "planted-secret-of-the-cluster"
@@ -55,15 +57,15 @@ func TestSecretsStaySecret(t *testing.T) {
 		}
 	}
 
-	writeFile(t, in("token"), text)
-	writeFile(t, in("mistyped"), strings.Replace(text, "tw_", "tx_", 1))
+	clitest.WriteFile(t, in("token"), text)
+	clitest.WriteFile(t, in("mistyped"), strings.Replace(text, "tw_", "tx_", 1))
 	unknown := token
 	unknown.ID = "AAAAAAAA"
-	writeFile(t, in("unknown"), unknown.String())
-	writeFile(t, in("good.yaml"), "cluster:\n  secret: "+clusterSecret+"\ntoken: "+text+"\n")
-	writeFile(t, in("bad.yaml"), "cluster:\n  secret: "+clusterSecret+": x\ntoken: ["+text+"\n")
-	writeFile(t, in("misplaced.yaml"), "cluster.secrets: "+clusterSecret+"\nlog:\n  token: "+text+"\n")
-	writeFile(t, in("list.yaml"), "token: ["+text+"\n")
+	clitest.WriteFile(t, in("unknown"), unknown.String())
+	clitest.WriteFile(t, in("good.yaml"), "cluster:\n  secret: "+clusterSecret+"\ntoken: "+text+"\n")
+	clitest.WriteFile(t, in("bad.yaml"), "cluster:\n  secret: "+clusterSecret+": x\ntoken: ["+text+"\n")
+	clitest.WriteFile(t, in("misplaced.yaml"), "cluster.secrets: "+clusterSecret+"\nlog:\n  token: "+text+"\n")
+	clitest.WriteFile(t, in("list.yaml"), "token: ["+text+"\n")
 	shop := newCLI(t, nil)
 	shop.env["TIDEWIRE_SERVER"], shop.env["TIDEWIRE_TOKEN"] = address, text
 	damaged := newCLI(t, nil)
@@ -71,7 +73,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	server := newCLI(t, nil) // the environment of a node
 	server.env["TIDEWIRE_CLUSTER_SECRET"], server.env["TIDEWIRE_TOKEN"] = clusterSecret, text
 	for _, x := range []struct {
-		c    *cli
+		c    *shell
 		args string
 	}{
 		{admin, "pub orders.new hello"}, {admin, "acl allow shop publish,read orders.>"}, {admin, "acl ls -o json"}, {admin, "token ls -o json"},
@@ -93,19 +95,19 @@ func TestSecretsStaySecret(t *testing.T) {
 		said["tidewire "+strings.ReplaceAll(x.args, text, "TOKEN")] = r.out + r.err
 	}
 
-	p, err := (proofSource{certs: certs}).open()
+	p, err := (cli.ProofSource{Certs: certs}).Open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{"/", "/metrics", "/version", "/readyz?verbose", "/debug/pprof/cmdline", "/debug/pprof/goroutine?debug=2", "/debug/pprof/heap?debug=1"} {
-		text, answer, err := p.get(t.Context(), address, path)
+		text, answer, err := p.Get(t.Context(), address, path)
 		if err != nil || answer.StatusCode != 200 {
 			t.Errorf("%s: %v, %v", path, answer, err)
 		}
 		said[path] = text
 	}
-	p.token, p.certs, p.parsed = text, nil, token // revoked
-	said["/metrics with a revoked token"], _, _ = p.get(t.Context(), address, "/metrics")
+	p = sure(cli.ProofSource{TokenFile: in("token")}.Open()) // revoked
+	said["/metrics with a revoked token"], _, _ = p.Get(t.Context(), address, "/metrics")
 
 	node.signal(syscall.SIGQUIT)
 	<-node.exited

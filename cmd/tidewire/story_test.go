@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // Publish, read, look: what a person does in the first minute, as it is printed.
 func TestFirstMinute(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	var story strings.Builder
 	step := func(args ...string) {
 		fmt.Fprintf(&story, "$ tidewire %s\n%s", strings.Join(args, " "), scrub(c.ok(args...)))
@@ -24,5 +26,5 @@ func TestFirstMinute(t *testing.T) {
 	step("stream", "ls")
 	step("stream", "show", "orders")
 	step("stream", "show", "orders", "--json")
-	golden(t, "first-minute.txt", story.String())
+	clitest.Golden(t, "first-minute.txt", story.String())
 }

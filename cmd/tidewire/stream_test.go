@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 func TestStreams(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	var story strings.Builder
 	step := func(args ...string) {
 		r := c.run(args...)
@@ -39,5 +41,5 @@ func TestStreams(t *testing.T) {
 	step("stream", "rm", "shop")
 	step("stream", "rm", "logs", "--purge", "--yes", "--json")
 	step("stream", "ls") // shop can still be brought back
-	golden(t, "streams.txt", story.String())
+	clitest.Golden(t, "streams.txt", story.String())
 }

@@ -9,13 +9,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // Records are erased by subject, key, offset and time, as it is printed.
 func TestEraseRecords(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	var story strings.Builder
 	step := func(args string) {
 		r := c.run(strings.Fields(args)...)
@@ -51,7 +52,7 @@ func TestEraseRecords(t *testing.T) {
 	step("stream purge --id 1 --key k")
 	step("stream purge nobody --key k")
 	step("__complete stream purge --key k u")
-	golden(t, "erase.txt", story.String())
+	clitest.Golden(t, "erase.txt", story.String())
 }
 
 // Ctrl-C ends the wait for an erasure, not the erasure, and the command says so.
@@ -64,14 +65,14 @@ func TestEraseInterrupted(t *testing.T) {
 		return n
 	}
 	n := start("")
-	defer stopNode(t, n)
-	defer stopNode(t, start(n.Addr().String()))
+	defer clitest.StopNode(t, n)
+	defer clitest.StopNode(t, start(n.Addr().String()))
 	down := start(n.Addr().String())
 	c := newCLI(t, n)
 	c.ok("cluster", "status", "--wait", "30s")
 	c.ok("stream", "create", "users")
 	c.ok("pub", "users", "Ada", "--key", "4711")
-	stopNode(t, down) // so the erasure cannot end
+	clitest.StopNode(t, down) // so the erasure cannot end
 	conn, err := grpc.NewClient(n.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)

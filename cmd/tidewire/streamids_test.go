@@ -5,12 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // The window of ids and the delays of records are set by flags, and a backup and an export keep them.
 func TestIDWindowAndDelay(t *testing.T) {
 	t.Parallel()
-	c, store := newCLI(t, startNode(t, t.TempDir(), false)), t.TempDir()
+	c, store := newCLI(t, clitest.StartNode(t, t.TempDir(), false)), t.TempDir()
 	c.fails(2, []string{"stream", "create", "jobs", "--id-window", "1m"}, "not 2m to 365d")
 	c.ok("stream", "create", "jobs", "--id-window", "1h", "--max-age", "1d")
 	if out := c.ok("stream", "edit", "jobs", "--id-window", "3h"); !strings.Contains(out, "remembers ids for 3h") {
@@ -21,7 +23,7 @@ func TestIDWindowAndDelay(t *testing.T) {
 	c.ok("pub", "jobs", "now", "--delay", "0s")
 	c.ok("backup", "create", store)
 
-	c = newCLI(t, startNode(t, t.TempDir(), false))
+	c = newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("backup", "restore", store)
 	if out := c.ok("sub", "jobs", "--queue", "workers", "--count", "1"); out != "now\n" {
 		t.Errorf("the queue gives %q", out)

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Smaller limits say what they remove before they do, and ask only then.
 func TestEditSaysWhatGoes(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("stream", "create", "logs", "--partitions", "2")
 	c.typing(strings.Repeat("a line\n", 500)).ok("pub", "logs", "--key", "a")
 	edit := func(flag string) []string { return []string{"stream", "edit", "logs", flag} }
@@ -38,7 +39,7 @@ func TestEditSaysWhatGoes(t *testing.T) {
 
 // Limits by size and number delete no newest value, and the command says so.
 func TestEditOfStoreLosesNothing(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("kv", "create", "users")
 	c.ok("kv", "put", "users", "a", "1")
 	c.ok("kv", "put", "users", "b", "2")

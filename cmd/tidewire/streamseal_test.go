@@ -3,11 +3,13 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // A backup keeps the seal, and the records of a subject that the stream has lost.
 func TestSealAndRemovedSubjectSurviveBackup(t *testing.T) {
-	c, store := newCLI(t, startNode(t, t.TempDir(), false)), t.TempDir()
+	c, store := newCLI(t, clitest.StartNode(t, t.TempDir(), false)), t.TempDir()
 	c.ok("stream", "create", "orders", "--subject", "orders.>", "--subject", "returns")
 	c.ok("pub", "returns", "old")
 	c.fails(2, []string{"stream", "edit", "orders", "--remove-subject", "orders.new"}, "has no filter orders.new")
@@ -17,7 +19,7 @@ func TestSealAndRemovedSubjectSurviveBackup(t *testing.T) {
 	c.ok("pub", "returns", "new")
 	c.ok("backup", "create", store)
 
-	c = newCLI(t, startNode(t, t.TempDir(), false))
+	c = newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("backup", "restore", store)
 	c.ok("backup", "restore", store, "--stream", "orders", "--as", "copy")
 	if out := c.ok("sub", "returns", "--from", "first", "--no-follow") + c.ok("sub", "copy.returns", "--from", "first", "--no-follow"); out != "old\nnew\nold\n" {

@@ -12,11 +12,13 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestSubFrom(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.typing("0\n1\n2\n3\n4\n").ok("pub", "s", "-")
 	for from, want := range map[string]string{"first": "0", "last": "4", "3": "3", "1h": "0", "2020-01-01": "0"} {
@@ -36,7 +38,7 @@ func TestSubFrom(t *testing.T) {
 
 // --no-follow from an offset that retention has passed names what is missing, and reads what there is.
 func TestSubPresentFromWhatIsGone(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.ok("stream", "create", "s", "--max-bytes", "1MiB")
 	c.typing(strings.Repeat(strings.Repeat("x", 1000)+"\n", 5000)).ok("pub", "s", "-", "--quiet")
 	var r result
@@ -49,48 +51,13 @@ func TestSubPresentFromWhatIsGone(t *testing.T) {
 	}
 }
 
-// A partition that nobody serves is not an empty one.
-func TestSubPresentOfWhatIsNotServed(t *testing.T) {
-	st := client.Stream{Name: "s", Subjects: []string{"s"}, Partitions: []client.Partition{{}}}
-	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
-		if err == nil || !strings.Contains(err.Error(), "stream s, partition 0 is not served") {
-			t.Errorf("%v", err)
-		}
-		return
-	}
-	t.Error("it is said to be empty")
-}
-
-// If no replica that answers has the last records, the reading ends with an error.
-func TestSubPresentLacksTheEnd(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
-	newCLI(t, n).ok("pub", "s", "one")
-	cl, err := client.Connect(t.Context(), n.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer cl.Close()
-	st, err := cl.Stream(t.Context(), "s")
-	if err != nil {
-		t.Fatal(err)
-	}
-	st.Partitions[0].HighWatermark = 3 // as a leader has said that is gone now
-	var got []string
-	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
-		got = append(got, fmt.Sprintf("%s %v", r.Value, err))
-	}
-	if want := []string{"one <nil>", " stream s, partition 0: no replica that answers has offsets 1 to 2: try again"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
 // Keys get new values during an export, and the stream removes the old ones before the export reaches them. It still has every key.
 func TestSubPresentWhileKeysAreReplaced(t *testing.T) {
 	n, err := broker.Start(t.Context(), broker.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", SegmentBytes: 2 << 20, KeepInterval: 10 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { stopNode(t, n) })
+	t.Cleanup(func() { clitest.StopNode(t, n) })
 	c := newCLI(t, n)
 	c.ok("stream", "create", "users", "--keep-latest", "1")
 	const keys = 100
@@ -120,7 +87,7 @@ func TestSubPresentWhileKeysAreReplaced(t *testing.T) {
 
 // --last finds its records although others are published meanwhile.
 func TestSubLastWhilePublishing(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.ok("pub", "s", "first")
 	cl, err := client.Connect(t.Context(), n.Addr().String())
@@ -146,7 +113,7 @@ func TestSubLastWhilePublishing(t *testing.T) {
 
 // --no-follow reads what there is, of every partition, and ends.
 func TestSubPresent(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	c.typing("0\n1\n2\n").ok("pub", "s.a", "-")
 	c.typing("3\n4\n").ok("pub", "s.b", "-")
 	c.ok("stream", "create", "empty")
@@ -201,7 +168,7 @@ func TestSubPresent(t *testing.T) {
 
 // --last gives the newest of all partitions together, in the order in which they were published, and then what follows.
 func TestSubLast(t *testing.T) {
-	n := startNode(t, t.TempDir(), false)
+	n := clitest.StartNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
 	c.ok("stream", "create", "s", "--partitions", "4")
 	for i := range 12 {
@@ -213,10 +180,10 @@ func TestSubLast(t *testing.T) {
 	if got := c.ok("sub", "s.x", "--last", "5", "--no-follow"); got != "7\n8\n9\n10\n11\n" {
 		t.Errorf("the last five are %q", got)
 	}
-	var out, stderr buffer
-	a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+	var out, stderr clitest.Buffer
+	a := &cli.App{In: strings.NewReader(""), Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 	done := make(chan int)
-	go func() { done <- a.run([]string{"sub", ">", "--last", "3", "--count", "5"}) }()
+	go func() { done <- run(a, []string{"sub", ">", "--last", "3", "--count", "5"}) }()
 	waitFor(t, "the last three", func() bool { return out.String() == "10\n11\nlast of all\n" })
 	c.ok("pub", "s.x", "new")
 	waitFor(t, "the new one", func() bool { return strings.HasSuffix(out.String(), "all\nnew\n") })
@@ -228,7 +195,7 @@ func TestSubLast(t *testing.T) {
 }
 
 func TestSubFromOffset(t *testing.T) {
-	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	c.typing("0\n1\n2\n").ok("pub", "s", "-")
 	c.fails(problem.ExitError, []string{"sub", "s", "--from", "99999999"}, "TW-6010: cannot read s from offset 99,999,999", "has offsets [0, 3)", "give --from 0 to 3")
 	c.ok("stream", "create", "k", "--partitions", "2")
@@ -240,13 +207,13 @@ func TestSubFromOffset(t *testing.T) {
 // A subscription that begins with what is next waits for it, also where no stream is yet, and prints
 // each record when it comes, not when a buffer is full.
 func TestSubFollows(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	for _, x := range []struct{ subject, from string }{{"later.one", "next"}, {"other.one", "first"}} {
-		var out, stderr buffer
-		a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+		var out, stderr clitest.Buffer
+		a := &cli.App{In: strings.NewReader(""), Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 		done := make(chan int)
-		go func() { done <- a.run([]string{"sub", x.subject, "--from", x.from, "--count", "2"}) }()
+		go func() { done <- run(a, []string{"sub", x.subject, "--from", x.from, "--count", "2"}) }()
 		waitFor(t, "the notice", func() bool { return strings.Contains(stderr.String(), "no stream captures "+x.subject+" yet") })
 		c.ok("pub", x.subject, "one")
 		waitFor(t, "the first record", func() bool { return out.String() == "one\n" })
@@ -259,19 +226,19 @@ func TestSubFollows(t *testing.T) {
 
 // Of a stream that is deleted while it is read, a filter that may meet others goes on.
 func TestSubOfDeletedStream(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	for filter, ends := range map[string]bool{"gone.*": false, "gone.a": true} {
 		c.ok("stream", "create", "g", "--subject", "gone.a")
 		c.ok("pub", "gone.a", "one")
-		var out, stderr buffer
-		a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+		var out, stderr clitest.Buffer
+		a := &cli.App{In: strings.NewReader(""), Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 		done := make(chan int)
-		go func() { done <- a.run([]string{"sub", filter, "--count", "2"}) }()
+		go func() { done <- run(a, []string{"sub", filter, "--count", "2"}) }()
 		waitFor(t, "the record", func() bool { return out.String() == "one\n" })
 		c.ok("stream", "rm", "g", "--purge", "--yes")
 		if ends {
-			if code := <-done; code != problem.ExitError || stderr.String() != "error TW-1020: reading stopped\n  why: the stream that captures gone.a was deleted\n  do:  "+advice(client.ErrUnknownStream)+"\n" {
+			if code := <-done; code != problem.ExitError || stderr.String() != "error TW-1020: reading stopped\n  why: the stream that captures gone.a was deleted\n  do:  "+cli.Advice(client.ErrUnknownStream)+"\n" {
 				t.Errorf("exit code %d: %s", code, stderr.String())
 			}
 			continue
@@ -285,28 +252,5 @@ func TestSubOfDeletedStream(t *testing.T) {
 			t.Errorf("exit code %d, %q: %s", code, out.String(), stderr.String())
 		}
 		c.ok("stream", "rm", "h", "--purge", "--yes")
-	}
-}
-
-// What sub reads may have no leader for a moment. It waits for one, but not for ever.
-func TestServed(t *testing.T) {
-	stream := func(name string, leader uint64) client.Stream {
-		return client.Stream{Name: name, Subjects: []string{name}, Partitions: []client.Partition{{Leader: 1}, {Leader: leader}}}
-	}
-	asked := 0
-	elected := func(context.Context) ([]client.Stream, error) {
-		asked++
-		return []client.Stream{stream("orders", uint64(asked-1))}, nil
-	}
-	if got, err := served(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
-		t.Errorf("asked %d times: %+v, %v", asked, got, err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	never := func(ctx context.Context) ([]client.Stream, error) {
-		defer cancel()
-		return []client.Stream{stream("orders", 0)}, ctx.Err()
-	}
-	if got, err := served(ctx, never); err != nil || len(got) != 1 {
-		t.Errorf("without a leader: %+v, %v", got, err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
 // Text with a C0 control, DEL, a C1 control and a bidirectional override, and how a terminal shows it.
@@ -27,11 +28,11 @@ const (
 type terminal struct {
 	cmd    *exec.Cmd
 	keys   io.Writer
-	screen buffer
+	screen clitest.Buffer
 	closed chan struct{}
 }
 
-func (c *cli) onTerminal(args ...string) *terminal {
+func (c *shell) onTerminal(args ...string) *terminal {
 	c.t.Helper()
 	must := func(err error) {
 		c.t.Helper()
@@ -84,7 +85,7 @@ func wantHarmless(t *testing.T, what any, got string) {
 
 func TestControlCharacters(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	c := newCLI(t, n)
 	c.env["NO_COLOR"] = "1"
 	key, value := "k"+controls, "v"+controls+"\xff"
@@ -182,7 +183,7 @@ func TestControlCharacters(t *testing.T) {
 		}
 	})
 
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	shows(`odd.\u202e`, "log", "dump", dir)
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -100,8 +101,8 @@ func (v versionInfo) String() string {
 	return s
 }
 
-func (a *app) versionCommand() *cobra.Command {
-	var show *view
+func versionCommand(a *cli.App) *cobra.Command {
+	var show *cli.View
 	c := &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version",
@@ -109,9 +110,9 @@ func (a *app) versionCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			v := currentVersion()
-			return show.print(v, func() { fmt.Fprint(a.out, v) })
+			return show.Print(v, func() { fmt.Fprint(a.Out, v) })
 		},
 	}
-	show = a.view(c, versionInfo{})
+	show = a.View(c, versionInfo{})
 	return c
 }

@@ -11,14 +11,17 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // why runs the command. On a busy machine it also finds a slow disk, so tests look only for the findings that they have caused.
-func (c *cli) why(args ...string) (r diagnose.Report) {
+func (c *shell) why(args ...string) (r diagnose.Report) {
 	c.t.Helper()
 	if err := json.Unmarshal([]byte(c.ok(append([]string{"why", "-o", "json", "--timeout", "1m"}, args...)...)), &r); err != nil {
 		c.t.Fatal(err)
@@ -35,7 +38,7 @@ func find(r diagnose.Report, kind, about string) *diagnose.Finding {
 
 // A node has a consumer without a program and a stream without subscribers. The commands that why suggests end both troubles.
 func TestWhyReaders(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	for _, subject := range []string{"orders.new", "orders.new", "clicks.home"} {
 		c.ok("pub", subject, "x")
@@ -77,7 +80,7 @@ func TestWhyReaders(t *testing.T) {
 
 // A program takes a record and hangs. Its name has escapes, which no command passes on to the terminal.
 func TestWhyStuckProgram(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "x")
 	cl, err := client.Connect(t.Context(), n.Addr().String(), client.WithName("bill\x1b[2J\u009bing"))
@@ -88,13 +91,12 @@ func TestWhyStuckProgram(t *testing.T) {
 	if _, err := cl.Consumer(t.Context(), "billing", "orders.>", client.FromFirst()); err != nil {
 		t.Fatal(err)
 	}
-	a := &app{getenv: func(k string) string { return c.env[k] }, err: new(buffer)}
-	cn := a.connection(a.versionCommand())
-	var s *sighting
+	a := &cli.App{Getenv: func(k string) string { return c.env[k] }, Err: new(clitest.Buffer)}
+	cn := a.Connection(versionCommand(a))
+	var s *diagnose.Snapshot
 	waitFor(t, "an owner", func() bool {
-		if s, err = sightingOf(judged(t.Context(), cn, examiningAll)); err != nil {
-			t.Fatal(err)
-		}
+		got, _, err := cli.Judged(t.Context(), cn, cli.Examining(&adminv1.ExamineRequest{WithState: true}))
+		s = diagnose.NewSnapshot(sure(got, err).State)
 		return len(s.Consumers) == 1 && s.Consumers[0].MostIdle.GetOwner() != ""
 	})
 	s.Consumers[0].MostIdle.Idle.Seconds = 45 // the broker's tests show that it counts this time
@@ -110,14 +112,14 @@ func TestWhyStuckProgram(t *testing.T) {
 // A node has stored so much for ten days that its disk is full in half a day.
 func TestWhyDiskFills(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
+	n := clitest.StartNode(t, dir, true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "x")
 	var node nodeJSON
 	if err := json.Unmarshal([]byte(c.ok("node", "show", "-o", "json")), &node); err != nil {
 		t.Fatal(err)
 	}
-	stopNode(t, n)
+	clitest.StopNode(t, n)
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +136,7 @@ func TestWhyDiskFills(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c = newCLI(t, startNode(t, dir, true))
+	c = newCLI(t, clitest.StartNode(t, dir, true))
 	var f *diagnose.Finding
 	waitFor(t, "the forecast", func() bool {
 		f = find(c.why(), "disk-filling", "node 1")
@@ -150,14 +152,14 @@ func TestWhyDiskFull(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stopNode(t, n)
+	defer clitest.StopNode(t, n)
 	if r := newCLI(t, n).why(n.Addr().String()); r.OK || r.About != "node 1" || find(r, "disk-full", "node 1") == nil {
 		t.Errorf("why says %+v", r)
 	}
 }
 
 func TestWhyNames(t *testing.T) {
-	n := startNode(t, t.TempDir(), true)
+	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.ok("pub", "jobs.a", "x")
 	c.ok("sub", "jobs.>", "--queue", "jobs", "--count", "1")

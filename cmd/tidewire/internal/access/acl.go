@@ -1,0 +1,269 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+const aclLong = `Rules say who may do what. What no rule allows is denied. A rule that denies goes before all
+rules that allow. Every client that the node knows may see the state of the nodes and their
+metrics, which name streams.
+
+WHO is the name in a client's certificate or token, a role, or '*' for every client.
+
+RIGHTS are one or more of these, separated by commas:
+  publish  publish records
+  read     read records
+  create   create, change and delete streams
+  admin    everything, also in a rule that denies; on '>' also nodes, settings, rules and tokens
+
+SUBJECT is a subject or a filter, such as 'orders.eu.>'. 'orders.**' stands for both orders
+and 'orders.>', which is what a stream named orders captures by default. Put SUBJECT in
+quotes, because * and > mean something to the shell.
+
+A change holds on all nodes within seconds, also for clients that are connected. A change
+after which you could not change the rules any more is refused.`
+
+const aclExample = `  tidewire acl allow billing read 'orders.eu.>'
+  tidewire acl allow shop publish,read 'orders.>'
+  tidewire acl allow sales admin 'orders.**'      # orders and all below it
+  tidewire acl deny '*' read 'orders.secret.>'
+  tidewire acl member alice ops                   # alice has all rules of the role ops
+  tidewire acl test billing read orders.eu.7 && echo yes
+  tidewire acl explain billing read orders.us.7`
+
+// ACLCommand returns `tidewire acl`.
+func ACLCommand(a *cli.App) *cobra.Command {
+	c := &cobra.Command{Use: "acl", Short: "Say who may do what", Long: aclLong, Example: aclExample}
+	c.AddCommand(aclAddCommand(a, auth.Allow), aclAddCommand(a, auth.Deny), aclMemberCommand(a), aclLsCommand(a), aclRmCommand(a),
+		aclTestCommand(a), aclExplainCommand(a))
+	return c
+}
+
+// ruleJSON is a rule as --json prints it.
+type ruleJSON struct {
+	ID      uint64   `json:"id" doc:"number of the rule; it is never reused"`
+	Effect  string   `json:"effect" doc:"allow, deny or member"`
+	Who     string   `json:"who" doc:"client or role that the rule concerns; * for every client"`
+	Rights  []string `json:"rights,omitempty" doc:"publish, read, create or admin; missing for a member"`
+	Subject string   `json:"subject,omitempty" doc:"filter for the subjects; missing for a member"`
+	Role    string   `json:"role,omitempty" doc:"role that a member has"`
+}
+
+func toRuleJSON(r *adminv1.Rule) ruleJSON {
+	return ruleJSON{r.Id, r.Effect, r.Who, r.Rights, r.Subject, r.Role}
+}
+
+// String returns the rule in words.
+func (r ruleJSON) String() string {
+	if r.Role != "" {
+		return fmt.Sprintf("rule %d: %s has the role %s", r.ID, r.Who, r.Role)
+	}
+	return fmt.Sprintf("rule %d: %s %s %s %s", r.ID, r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
+}
+
+// noteOpen tells the user that the node does not decide by the rules.
+func noteOpen(a *cli.App, enforced bool) {
+	if !enforced {
+		fmt.Fprintln(a.Err, "note: this node has no certificates, so it allows everything and does not use the rules yet")
+	}
+}
+
+// ruleOf makes a rule of the arguments WHO RIGHTS SUBJECT.
+func ruleOf(c *cobra.Command, effect auth.Effect, args []string) (auth.Rule, error) {
+	r := auth.Rule{Effect: effect, Who: args[0], Subject: args[2]}
+	if err := creds.NoToken(args...); err != nil { // before the rights lose their capitals
+		return r, cli.Usage(c, err)
+	}
+	for right := range strings.SplitSeq(args[1], ",") {
+		r.Rights = append(r.Rights, auth.Right(strings.ToLower(strings.TrimSpace(right))))
+	}
+	if err := r.Check(); err != nil {
+		return r, cli.Usage(c, err)
+	}
+	return r, nil
+}
+
+func aclAddCommand(a *cli.App, effect auth.Effect) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     string(effect) + " WHO RIGHTS SUBJECT",
+		Short:   "Allow a client or a role something",
+		Long:    "Allow a client or a role something. tidewire acl --help explains WHO, RIGHTS and SUBJECT.",
+		Example: "  tidewire acl allow billing read 'orders.eu.>'\n  tidewire acl allow ops admin '>'",
+		Args:    cobra.ExactArgs(3),
+		RunE: func(c *cobra.Command, args []string) error {
+			r, err := ruleOf(c, effect, args)
+			if err != nil {
+				return err
+			}
+			return addRule(a, c, cn, v, r)
+		},
+	}
+	if effect == auth.Deny {
+		c.Short = "Deny a client or a role something"
+		c.Long = `Deny a client or a role something, also if other rules allow it. tidewire acl --help explains
+WHO, RIGHTS and SUBJECT. What no rule allows is denied anyway.`
+		c.Example = "  tidewire acl deny '*' read 'orders.secret.>'"
+	}
+	cn = a.Connection(c)
+	completeRule(cn, c)
+	v = a.View(c, ruleJSON{})
+	return c
+}
+
+func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r auth.Rule) error {
+	request := &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: string(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}}
+	for _, right := range r.Rights {
+		request.Rule.Rights = append(request.Rule.Rights, string(right))
+	}
+	var added *adminv1.AddRuleResponse
+	err := cn.Access(c.Context(), "the rule was not added", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+		added, err = s.AddRule(ctx, request)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	noteOpen(a, added.Enforced)
+	out := toRuleJSON(added.Rule)
+	return v.Print(out, func() { fmt.Fprintln(a.Out, out) })
+}
+
+func aclMemberCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "member WHO ROLE",
+		Short: "Give a client a role",
+		Long: `Give a client a role. The client then has all rules of the role, in addition to its own. A role
+is a name like that of a client, and exists as soon as a rule names it. A role can be a
+member of another role, to any depth.`,
+		Example: "  tidewire acl allow ops read '>'\n  tidewire acl member alice ops",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			r := auth.Rule{Effect: auth.Member, Who: args[0], Role: args[1]}
+			if err := r.Check(); err != nil {
+				return cli.Usage(c, err)
+			}
+			return addRule(a, c, cn, v, r)
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, args []string) ([]string, error) {
+		if len(args) > 1 {
+			return nil, nil
+		}
+		return ruleNames(ctx, conn)
+	})
+	v = a.View(c, ruleJSON{})
+	return c
+}
+
+func aclLsCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "ls [WHO]",
+		Aliases: []string{"list"},
+		Short:   "List the rules",
+		Long:    "List the rules, or only those that concern WHO: its own, those of its roles, and those for every client.",
+		Example: "  tidewire acl ls\n  tidewire acl ls billing",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := creds.NoToken(args...); err != nil {
+				return cli.Usage(c, err)
+			}
+			request := &adminv1.ListRulesRequest{Who: strings.Join(args, "")}
+			var got *adminv1.ListRulesResponse
+			err := cn.Access(c.Context(), "cannot list the rules", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+				got, err = s.ListRules(ctx, request)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			noteOpen(a, got.Enforced)
+			out := []ruleJSON{}
+			rows := [][]string{{"ID", "EFFECT", "WHO", "RIGHTS", "SUBJECT OR ROLE"}}
+			for _, r := range got.Rules {
+				out = append(out, toRuleJSON(r))
+				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who, prose.OrDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
+			}
+			return v.Print(out, func() {
+				if len(out) == 0 {
+					fmt.Fprintf(a.Err, "no rule concerns %s, so it may only see the state of the nodes\n", request.Who)
+					return
+				}
+				a.Headed(rows)
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, args []string) ([]string, error) {
+		if len(args) > 0 {
+			return nil, nil
+		}
+		return ruleNames(ctx, conn)
+	})
+	v = a.View(c, []ruleJSON{})
+	return c
+}
+
+func aclRmCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "rm ID",
+		Aliases: []string{"delete"},
+		Short:   "Remove a rule",
+		Long:    "Remove the rule with the number ID. tidewire acl ls shows the numbers.",
+		Example: "  tidewire acl ls\n  tidewire acl rm 7",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			id, err := strconv.ParseUint(args[0], 10, 64)
+			if err != nil {
+				return cli.Usage(c, fmt.Errorf("%q is not the number of a rule: see tidewire acl ls", creds.HideTokens(args[0])))
+			}
+			var got *adminv1.RemoveRuleResponse
+			err = cn.Access(c.Context(), fmt.Sprintf("rule %d was not removed", id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+				got, err = s.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: id})
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			if got.Rule == nil {
+				return v.Print(ruleJSON{ID: id}, func() { fmt.Fprintf(a.Out, "rule %d was removed before\n", id) })
+			}
+			out := toRuleJSON(got.Rule)
+			return v.Print(out, func() { fmt.Fprintln(a.Out, "removed", out) })
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, args []string) (ids []string, err error) {
+		if len(args) > 0 {
+			return nil, nil
+		}
+		got, err := adminv1.NewAccessServiceClient(conn).ListRules(ctx, &adminv1.ListRulesRequest{})
+		for _, r := range got.GetRules() {
+			_, words, _ := strings.Cut(toRuleJSON(r).String(), ": ")
+			ids = append(ids, fmt.Sprintf("%d\t%s", r.Id, words))
+		}
+		return ids, err
+	})
+	v = a.View(c, ruleJSON{})
+	return c
+}

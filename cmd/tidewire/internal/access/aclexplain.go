@@ -1,0 +1,131 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// decisionJSON is the answer of acl test and acl explain, as --json prints it.
+type decisionJSON struct {
+	Allowed  bool      `json:"allowed" doc:"the rules allow it"`
+	Rule     *ruleJSON `json:"rule,omitempty" doc:"rule that decides; missing if no rule allows it"`
+	Enforced bool      `json:"enforced" doc:"the node decides by the rules; without certificates it allows everything"`
+}
+
+// decide asks the node about WHO RIGHT SUBJECT.
+func decide(cn *cli.Connection, c *cobra.Command, args []string) (out decisionJSON, err error) {
+	r, err := ruleOf(c, auth.Allow, args)
+	if err != nil {
+		return out, err
+	}
+	if len(r.Rights) > 1 {
+		return out, cli.Usage(c, errors.New("ask about one right at a time"))
+	}
+	err = cn.Access(c.Context(), "the node did not say what the rules allow", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+		got, err := s.Explain(ctx, &adminv1.ExplainRequest{Who: r.Who, Right: string(r.Rights[0]), Subject: r.Subject})
+		if err != nil {
+			return err
+		}
+		out = decisionJSON{Allowed: got.Allowed, Enforced: got.Enforced}
+		if got.Rule != nil {
+			rule := toRuleJSON(got.Rule)
+			out.Rule = &rule
+		}
+		return nil
+	})
+	if err == nil {
+		noteOpen(cn.App, out.Enforced)
+	}
+	return out, err
+}
+
+func aclTestCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "test WHO RIGHT SUBJECT",
+		Short: "Test whether the rules allow something, for scripts",
+		Long: `Test whether the rules allow something. A filter asks about all subjects that it matches.
+
+The exit code is 0 if the rules allow it, 1 if they do not, and 2 if there is no answer.`,
+		Example: "  tidewire acl test billing publish orders.eu.7 || echo 'billing may only read'",
+		Args:    cobra.ExactArgs(3),
+		RunE: func(c *cobra.Command, args []string) error {
+			d, err := decide(cn, c, args)
+			if p, ok := errors.AsType[*problem.Error](err); ok {
+				p.Code = problem.ExitUsage // 1 is an answer
+			}
+			if err != nil {
+				return err
+			}
+			err = v.Print(d, func() { fmt.Fprintln(a.Out, allowedOrDenied(d.Allowed)) })
+			if err == nil && !d.Allowed {
+				return problem.Silent(problem.ExitError)
+			}
+			return err
+		},
+	}
+	cn = a.Connection(c)
+	completeRule(cn, c)
+	v = a.View(c, decisionJSON{})
+	return c
+}
+
+func allowedOrDenied(allowed bool) string {
+	if allowed {
+		return "allowed"
+	}
+	return "denied"
+}
+
+func aclExplainCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "explain WHO RIGHT SUBJECT",
+		Short:   "Show the rule that allows or denies something",
+		Long:    "Show the rule that allows or denies something. A filter asks about all subjects that it matches.",
+		Example: "  tidewire acl explain billing publish orders.eu.7\n  tidewire acl explain billing read 'orders.>'",
+		Args:    cobra.ExactArgs(3),
+		RunE: func(c *cobra.Command, args []string) error {
+			d, err := decide(cn, c, args)
+			if err != nil {
+				return err
+			}
+			return v.Print(d, func() { fmt.Fprint(a.Out, d.why(args[0], strings.ToLower(args[1]), args[2])) })
+		},
+	}
+	cn = a.Connection(c)
+	completeRule(cn, c)
+	v = a.View(c, decisionJSON{})
+	return c
+}
+
+// why explains the decision in words.
+func (d *decisionJSON) why(who, right, subject string) string {
+	if d.Rule == nil {
+		all := ""
+		if isFilter(subject) {
+			all = " for all of " + subject
+		}
+		return fmt.Sprintf("denied: no rule gives %s the right %s%s\nto allow it: tidewire acl allow %s %s %s\n",
+			who, right, all, prose.QuoteArg(who), right, prose.QuoteArg(subject))
+	}
+	role := ""
+	if d.Rule.Who != who && d.Rule.Who != auth.Everyone {
+		role = fmt.Sprintf("%s has the role %s\n", who, d.Rule.Who)
+	}
+	return fmt.Sprintf("%s by %s\n%s", allowedOrDenied(d.Allowed), d.Rule, role)
+}
+
+func isFilter(subject string) bool { return strings.ContainsAny(subject, "*>") }

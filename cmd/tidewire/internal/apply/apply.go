@@ -1,0 +1,213 @@
+package apply
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+const applyLong = `Make the streams, consumers, queues, rules and quotas of a cluster match a YAML file.
+tidewire export writes such a file. Each section may be missing:
+
+  streams:
+    orders:
+      partitions: 4
+      max_age: 30d
+  consumers:
+    billing:
+      filter: orders.>
+  rules:
+    - allow shop publish,read orders.>
+    - member alice shop
+  quotas:
+    shop:
+      publish_bytes: 1MiB
+
+A stream has the keys subjects, partitions, replicas, max_age, max_bytes, max_records,
+keep_latest, id_window, tier_after, tier_bytes and sealed. A consumer has filter, expire and from (first
+or next). With kind: queue, it also has ack_wait, max_deliveries, backoff and dead_letter. A
+quota has the limits of tidewire quota set. A missing key means its default, but a stream
+keeps its partitions and replicas.
+
+The command checks the whole file before it changes anything, and asks before any loss. It
+removes what the file lacks only with --prune, and only for the sections that the file has.
+If it fails or is interrupted, run it again: it makes the changes that are left.`
+
+// appliedJSON is the result of apply.
+type appliedJSON struct {
+	DryRun  bool         `json:"dry_run" doc:"nothing was changed, because of --dry-run"`
+	Changes []changeJSON `json:"changes" doc:"the changes in their order; empty if the cluster matches the file"`
+	Notes   []string     `json:"notes,omitempty" doc:"what you should know, such as things that the file lacks"`
+}
+
+type changeJSON struct {
+	Action   string                 `json:"action" doc:"create, change or remove"`
+	Kind     string                 `json:"kind" doc:"stream, consumer, rule or quota"`
+	Name     string                 `json:"name" doc:"its name; for a rule, the rule as the file has it"`
+	Settings []applyplan.Difference `json:"settings,omitempty" doc:"the settings that the change sets"`
+	Warning  string                 `json:"warning,omitempty" doc:"what the change loses or risks; the command asks before such a change"`
+}
+
+// applyFlags are the flags of apply.
+type applyFlags struct {
+	file          string
+	dryRun, prune bool
+	yes           cli.Answer
+}
+
+// Command returns `tidewire apply`.
+func Command(a *cli.App) *cobra.Command {
+	var f applyFlags
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "apply -f FILE",
+		Short:   "Make streams, consumers, rules and quotas match a file",
+		Long:    applyLong,
+		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f cluster.yaml\n  tidewire apply -f cluster.yaml --prune --yes",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if f.file == "" {
+				return cli.Usage(c, errors.New("the file is missing: give -f FILE, or -f - for standard input"))
+			}
+			want, err := readWanted(a, f.file)
+			if err != nil {
+				return err
+			}
+			return apply(cn, c, v, want, &f)
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().FuncP("file", "f", "the YAML `FILE`; - for standard input", func(name string) error {
+		if f.file != "" {
+			return errors.New("there is already a file: apply one at a time")
+		}
+		f.file = name
+		return nil
+	})
+	_ = c.MarkFlagFilename("file", "yaml", "yml") // fails for unknown flags alone
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "check the file and show the changes, but make none")
+	c.Flags().BoolVar(&f.prune, "prune", false, "also remove what the sections of the file lack")
+	f.yes.FlagFor(c, "context")
+	v = a.View(c, appliedJSON{})
+	return c
+}
+
+// notApplied begins each error that comes before the first change.
+const notApplied = "nothing was changed"
+
+// readWanted reads the file called name, or standard input for -.
+func readWanted(a *cli.App, name string) (want *applyplan.File, err error) {
+	wrong := func(err error) error {
+		return &problem.Error{ID: explain.WrongFile, What: notApplied, Err: err, Code: problem.ExitConfig}
+	}
+	in := a.In
+	if name == "-" {
+		name = "standard input"
+	} else {
+		file, err := os.Open(name)
+		if err != nil {
+			return nil, wrong(err)
+		}
+		defer file.Close()
+		in = file
+	}
+	b, err := io.ReadAll(io.LimitReader(in, applyplan.MaxFileBytes+1))
+	if err == nil {
+		want, err = applyplan.Parse(name, b)
+	}
+	if err != nil {
+		return nil, wrong(err)
+	}
+	return want, nil
+}
+
+// apply plans the changes, checks them, asks, and makes them.
+func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.File, f *applyFlags) error {
+	a, ctx := cn.App, c.Context()
+	steps, notes, err := planned(ctx, cn, want, f.prune)
+	if err != nil {
+		return err
+	}
+	protected, err := cn.Protected(ctx)
+	if err != nil {
+		return err
+	}
+	out := appliedJSON{DryRun: f.dryRun, Changes: []changeJSON{}, Notes: notes}
+	for i := range steps {
+		s := &steps[i]
+		warning, err := checkStep(ctx, cn, s, steps[:i], protected != "")
+		if err != nil {
+			return err
+		}
+		out.Changes = append(out.Changes, changeJSON{string(s.Action), string(s.Kind), s.Name, s.Differences, warning})
+	}
+	if err := checkTogether(ctx, cn, steps); err != nil {
+		return err
+	}
+	risky := slices.DeleteFunc(slices.Clone(out.Changes), func(c changeJSON) bool { return c.Warning == "" })
+	asks := len(risky) > 0 && !f.dryRun
+	switch {
+	case v.Is(cli.FormatText) || v.Wide():
+		writeChanges(a.Out, out.Changes)
+	case asks && f.yes == "":
+		writeChanges(a.Err, risky)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(a.Err, "note: "+note)
+	}
+	if asks {
+		kind, name := "cluster", cn.Address()
+		if protected != "" {
+			kind, name = "context", protected
+		}
+		question := fmt.Sprintf("Make %s, %d of them with a warning (!)?", prose.Plural(len(steps), "change"), len(risky))
+		if err := cn.ConfirmChange(c, kind, name, question, f.yes); err != nil {
+			return err
+		}
+	}
+	for i := 0; i < len(steps) && !f.dryRun; i++ {
+		what := fmt.Sprintf("%d of %s made, but not the one of %s", i, prose.Numbered(len(steps), "change was", "changes were"), steps[i].Thing)
+		if err := makeStep(ctx, cn, what, &steps[i]); err != nil {
+			return err
+		}
+	}
+	return v.Print(out, func() {
+		switch {
+		case len(steps) == 0:
+			fmt.Fprintln(a.Out, "nothing to change")
+		case f.dryRun:
+			fmt.Fprintf(a.Out, "would make %s; without --dry-run, the command makes them\n", prose.Plural(len(steps), "change"))
+		default:
+			fmt.Fprintf(a.Out, "made %s\n", prose.Plural(len(steps), "change"))
+		}
+	})
+}
+
+// writeChanges writes changes as a diff.
+func writeChanges(w io.Writer, changes []changeJSON) {
+	signs := map[applyplan.Action]string{applyplan.Create: "+", applyplan.Change: "~", applyplan.Remove: "-"}
+	for _, c := range changes {
+		fmt.Fprintf(w, "%s %s %s\n", signs[applyplan.Action(c.Action)], c.Kind, prose.Printable(c.Name))
+		for _, d := range c.Settings {
+			if d.From != "" {
+				d.To = d.From + " → " + d.To
+			}
+			fmt.Fprintf(w, "    %s: %s\n", d.Key, prose.Printable(d.To))
+		}
+		for line := range strings.Lines(c.Warning) {
+			fmt.Fprintf(w, "  ! %s\n", strings.TrimSuffix(line, "\n"))
+		}
+	}
+}

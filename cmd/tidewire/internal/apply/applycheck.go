@@ -1,0 +1,240 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/impact"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
+func planned(ctx context.Context, cn *cli.Connection, want *applyplan.File, prune bool) (steps []applyplan.Step, notes []string, err error) {
+	now, err := present(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream) bool { return prune || want.Reads(st) })
+	if err != nil {
+		return nil, nil, err
+	}
+	if prune {
+		if notes, err = keepOthers(ctx, cn, want, now); err != nil {
+			return nil, nil, err
+		}
+	}
+	p, err := applyplan.Make(want, now, prune)
+	if err != nil {
+		return nil, nil, &problem.Error{ID: explain.CannotApply, What: notApplied, Err: err}
+	}
+	notes = append(notes, p.Notes...)
+	if len(p.Extra) > 0 {
+		var names []string
+		for _, t := range p.Extra {
+			names = append(names, t.String())
+		}
+		notes = append(notes, "the file lacks these, which only --prune removes: "+prose.SomeNames(names))
+	}
+	return p.Steps, notes, nil
+}
+
+// checkTogether returns an error if a node is too old for a quota or a rule of the steps, or if their new streams together exceed a quota of the user.
+func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.Step) error {
+	newFormat := slices.IndexFunc(steps, func(s applyplan.Step) bool {
+		return s.Action != applyplan.Remove && (s.Kind == applyplan.KindQuota || s.Kind == applyplan.KindRule && len(s.Rule.Filters()) > 1)
+	})
+	creates := slices.ContainsFunc(steps, func(s applyplan.Step) bool { return s.Kind == applyplan.KindStream && s.Action == applyplan.Create })
+	if newFormat < 0 && !creates {
+		return nil
+	}
+	var got *adminv1.ListQuotasResponse
+	err := cn.Quotas(ctx, notApplied, func(ctx context.Context, api adminv1.QuotaServiceClient) (err error) {
+		switch got, err = api.ListQuotas(ctx, &adminv1.ListQuotasRequest{Usage: creates}); status.Code(err) {
+		case codes.Unimplemented:
+			got, err = &adminv1.ListQuotasResponse{Unsupported: "the version of Tidewire on the node that answers is too old for this: upgrade it first"}, nil
+		case codes.PermissionDenied: // by an Authorizer of a program that embeds the node
+			got, err = new(adminv1.ListQuotasResponse), nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if newFormat >= 0 && got.Unsupported != "" {
+		return &problem.Error{ID: explain.Wire(4), What: refused(&steps[newFormat]), Err: errors.New(got.Unsupported)}
+	}
+	for _, q := range got.Quotas {
+		over, limit := applyplan.OverQuota(steps, q)
+		if over == nil || !got.Enforced {
+			continue
+		}
+		var now applyplan.State // an administrator also sees the quotas of others
+		if err := cn.Access(ctx, notApplied, func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, &now) }); err != nil {
+			return err
+		}
+		if len(now.Rules) == 0 || slices.Contains(auth.Holders(now.Rules, q.Who), now.User) {
+			return &problem.Error{ID: explain.Wire(28), What: refused(over), Err: fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
+				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`"}
+		}
+	}
+	return nil
+}
+
+// refused begins the error for a step that the cluster would refuse.
+func refused(s *applyplan.Step) string {
+	return fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
+}
+
+// keepOthers notes in now.Keep the streams and consumers that the file lacks and that the user may not remove. A team also sees those
+// of other teams if it may read some of their subjects.
+func keepOthers(ctx context.Context, cn *cli.Connection, want *applyplan.File, now *applyplan.State) (notes []string, err error) {
+	keep := func(t applyplan.Thing, err error) error {
+		if status.Code(err) != codes.PermissionDenied {
+			return err
+		}
+		now.Keep[t], notes = true, append(notes, t.String()+" stays: you may not remove it")
+		return nil
+	}
+	for _, t := range applyplan.Lacking(want, now) {
+		switch t.Kind {
+		case applyplan.KindStream:
+			err = cn.Admin(ctx, notApplied, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+				_, err := s.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: t.Name, ValidateOnly: true})
+				return keep(t, err)
+			})
+		case applyplan.KindConsumer:
+			err = cn.Consumers(ctx, notApplied, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				// DeleteConsumer has no validate_only. Moving a consumer needs the same rights.
+				_, err := s.SeekConsumer(ctx, &adminv1.SeekConsumerRequest{Consumer: t.Name, To: &adminv1.SeekConsumerRequest_Next{Next: true}, ValidateOnly: true})
+				return keep(t, err)
+			})
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return notes, nil
+}
+
+// checkStep returns an error if the cluster would refuse a step, as far as it can tell before. Otherwise it returns what the step loses
+// or risks, or "". earlier are the steps that come before it.
+func checkStep(ctx context.Context, cn *cli.Connection, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
+	what := refused(s)
+	switch {
+	case s.Kind == applyplan.KindStream:
+		return checkStream(ctx, cn, what, s, earlier, protected)
+	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
+		for _, c := range s.Removed {
+			warning += "Its positions are lost. " + cli.ConsumerUse(c) + "\n"
+		}
+		return strings.TrimSpace(warning), nil
+	case s.Kind == applyplan.KindConsumer:
+		return consumerRisks(s), mayUse(ctx, cn, what, s)
+	case s.Kind == applyplan.KindRule && s.Action == applyplan.Remove:
+		return "The rights of clients change at once.", nil
+	case s.Action == applyplan.Remove:
+		return "Its limits end at once.", nil
+	}
+	return "", nil
+}
+
+func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
+	var now *adminv1.Stream
+	var work *adminv1.Work
+	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
+		if s.OldStream != nil {
+			got, err := api.GetStream(ctx, &adminv1.GetStreamRequest{Id: s.OldStream.Id})
+			if now = got.GetStream(); err != nil || s.Action == applyplan.Remove {
+				return err
+			}
+		}
+		work, err = putStream(ctx, api, s, "")
+		raised := len(earlier) > 0 && earlier[0].Kind == applyplan.KindQuota
+		if s.Follows && cli.HasCode(err, wire.CodeSubjectOverlap) || raised && cli.HasCode(err, wire.CodeLimit) {
+			return nil // an earlier step removes the cause
+		}
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	if s.Action == applyplan.Create {
+		return hidesDeleted(ctx, cn, what, s.Name)
+	}
+	st := streamops.FromAdmin(now)
+	if s.Action == applyplan.Remove {
+		warning = streamops.RemovedRecords(&st, streamops.ArchivedText(now), false)
+		if len(s.Consumers) > 0 {
+			warning = strings.TrimSpace(warning) + "\nThe positions of these consumers go with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
+		}
+		return warning, nil
+	}
+	var b strings.Builder
+	mask := maskOf(s)
+	if impact.Lowers(mask, now.Retention, s.Stream.Retention) {
+		gone, err := streamops.Loses(ctx, cn, now, s.Stream.Retention)
+		switch {
+		case err != nil:
+			return "", err
+		case !gone.Nothing():
+			b.WriteString(gone.Text(now.Name))
+		case protected:
+			b.WriteString("The lower limits delete no record now, but they will delete later ones.\n")
+		}
+	}
+	b.WriteString(impact.Dangers(now, s.Stream, mask, work))
+	return strings.TrimSpace(b.String()), nil
+}
+
+// hidesDeleted returns a warning if a deleted stream has the name of a new one. The user may expect its records.
+func hidesDeleted(ctx context.Context, cn *cli.Connection, what, name string) (warning string, err error) {
+	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) error {
+		all, err := cli.DeletedStreams(ctx, api)
+		if slices.ContainsFunc(all, func(st *adminv1.Stream) bool { return st.Name == name }) {
+			warning = "It begins empty. A deleted stream has this name: to get its records back, run `tidewire stream undelete " + name + "` first."
+		}
+		return err
+	})
+	return warning, err
+}
+
+// consumerRisks says what new settings of a consumer can lose.
+func consumerRisks(s *applyplan.Step) string {
+	old, c := s.OldConsumer, &s.Consumer
+	var risks []string
+	if old == nil {
+		return ""
+	}
+	if was := old.Expire.AsDuration(); c.Expire > 0 && (was == 0 || c.Expire < was) {
+		risks = append(risks, fmt.Sprintf("The cluster forgets it and its positions if no program uses it for %s.", prose.Duration(c.Expire)))
+	}
+	was := uint64(old.Queue.GetMaxDeliveries())
+	if c.DeadLetter == "" && (old.Queue.GetDeadLetter() != "" || c.MaxDeliveries > 0 && (was == 0 || c.MaxDeliveries < was)) {
+		risks = append(risks, "It has no dead_letter, so it drops the records that are rejected or fail too often.")
+	}
+	return strings.Join(risks, "\n")
+}
+
+// mayUse returns an error if the user lacks a right that the consumer needs before or after the step.
+func mayUse(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
+	return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
+			_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: s.Consumer.Filter, DeadLetter: dead})
+			if err != nil && status.Code(err) != codes.Unimplemented { // at an older node, the step itself meets the error
+				return err
+			}
+		}
+		return nil
+	})
+}

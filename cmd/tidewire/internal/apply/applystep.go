@@ -1,0 +1,108 @@
+package apply
+
+import (
+	"context"
+	"crypto/rand"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// makeStep makes one change. what begins its error.
+func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
+	request := rand.Text()
+	switch {
+	case s.Kind == applyplan.KindStream:
+		return cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
+			if s.Action == applyplan.Remove {
+				_, err = api.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: s.Name, Etag: s.OldStream.Etag, RequestId: request})
+			} else {
+				_, err = putStream(ctx, api, s, request)
+			}
+			return err
+		})
+	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
+		return cn.Consumers(ctx, what, func(ctx context.Context, api adminv1.ConsumerServiceClient) error {
+			_, err := api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: s.Name})
+			return err
+		})
+	case s.Kind == applyplan.KindConsumer:
+		return cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
+			if err := putConsumer(ctx, cl, s); err != nil {
+				return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: cn.Blamed(err)}
+			}
+			return nil
+		})
+	case s.Kind == applyplan.KindRule:
+		return cn.Access(ctx, what, func(ctx context.Context, api adminv1.AccessServiceClient) (err error) {
+			if s.Action == applyplan.Remove {
+				_, err = api.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: s.Rule.ID})
+				return err
+			}
+			rule := &adminv1.Rule{Effect: string(s.Rule.Effect), Who: s.Rule.Who, Subject: s.Rule.Subject, Role: s.Rule.Role}
+			for _, right := range s.Rule.Rights {
+				rule.Rights = append(rule.Rights, string(right))
+			}
+			_, err = api.AddRule(ctx, &adminv1.AddRuleRequest{Rule: rule})
+			return err
+		})
+	}
+	return cn.Quotas(ctx, what, func(ctx context.Context, api adminv1.QuotaServiceClient) error {
+		return cli.PutQuota(ctx, api, s.Quota)
+	})
+}
+
+func maskOf(s *applyplan.Step) *fieldmaskpb.FieldMask { return &fieldmaskpb.FieldMask{Paths: s.Mask} }
+
+// putStream creates or changes a stream. request makes the call safe to repeat. Without it, the node only checks the change. A change
+// names only the fields that differ, so the stream keeps what a file does not describe.
+func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applyplan.Step, request string) (*adminv1.Work, error) {
+	check := request == ""
+	if s.Action == applyplan.Change {
+		got, err := api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: maskOf(s), RemoveSubjects: true, ValidateOnly: check, RequestId: request})
+		return got.GetWork(), err
+	}
+	open := proto.CloneOf(s.Stream)
+	open.Sealed = false // only an update can seal a stream
+	made, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
+	if err == nil && open.IdWindow != nil && made.Stream.IdWindow == nil { // an older node ignores the field, also in the check
+		return nil, status.Error(codes.FailedPrecondition, "the node is too old for id_window: upgrade all nodes first")
+	}
+	if err == nil && s.Stream.Sealed && !check {
+		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})
+	}
+	return nil, err
+}
+
+// putConsumer creates or changes a consumer. It joins the consumer with its settings, and leaves without finishing a record.
+func putConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
+	c, start := s.Consumer, client.FromFirst()
+	if c.FromNext && s.Action == applyplan.Create {
+		start = client.FromNext()
+	}
+	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
+		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
+	}
+	var member io.Closer
+	if c.Queue {
+		member, err = cl.Queue(ctx, c.Name, c.Filter, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.OnDemand(),
+			client.AckWait(c.AckWait), client.MaxDeliveries(int(c.MaxDeliveries)), client.Backoff(c.Backoff...), client.DeadLetter(c.DeadLetter))
+	} else {
+		member, err = cl.Consumer(ctx, c.Name, c.Filter, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.ManualCommit())
+	}
+	if err != nil {
+		return err
+	}
+	return member.Close()
+}

@@ -1,0 +1,129 @@
+package apply
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// ExportCommand returns `tidewire export`.
+func ExportCommand(a *cli.App) *cobra.Command {
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "export",
+		Short: "Print the streams, consumers, rules and quotas as a file for apply",
+		Long: `Print the streams, consumers, queues, rules and quotas as a YAML file for tidewire apply. The
+file has settings only: no records, positions or tokens. Without the right admin, it has only
+the streams and consumers that you may see.
+
+The file lacks what apply cannot create: mirrors, and the streams and consumers of NATS
+clients. A note on standard error names each of them.`,
+		Example: "  tidewire export > cluster.yaml\n  tidewire export --context staging | tidewire apply -f - --context test",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			all := map[applyplan.Kind]bool{applyplan.KindConsumer: true, applyplan.KindRule: true, applyplan.KindQuota: true}
+			now, err := present(c.Context(), cn, "nothing was exported", all, func(*adminv1.Stream) bool { return true })
+			if err != nil {
+				return err
+			}
+			file, notes := applyplan.Export(now)
+			for _, note := range notes {
+				fmt.Fprintln(a.Err, "note: "+note)
+			}
+			fmt.Fprint(a.Out, file.Text())
+			return nil
+		},
+	}
+	cn = a.Connection(c)
+	return c
+}
+
+// present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error. Only the streams
+// for which needed is true must tell their consumers.
+func present(ctx context.Context, cn *cli.Connection, what string, kinds map[applyplan.Kind]bool, needed func(*adminv1.Stream) bool) (*applyplan.State, error) {
+	now := &applyplan.State{Keep: map[applyplan.Thing]bool{}}
+	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
+	err := cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
+		now.Streams, _, err = cli.ConfirmedStreams(ctx, s)
+		return err
+	})
+	if err == nil && kinds[applyplan.KindConsumer] {
+		err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+			all, unanswered, err := cli.ListConsumers(ctx, s, true)
+			for _, st := range now.Streams {
+				if !needed(st) {
+					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
+				}
+			}
+			if now.Consumers = all; len(unanswered) > 0 {
+				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
+			}
+			return err
+		})
+	}
+	if err == nil && (kinds[applyplan.KindRule] || kinds[applyplan.KindQuota]) {
+		err = cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, now) })
+	}
+	if err == nil && kinds[applyplan.KindQuota] {
+		err = cn.Quotas(ctx, what, func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
+			now.Quotas, err = cli.ListQuotas(ctx, s)
+			return err
+		})
+	}
+	return now, err
+}
+
+// readRules sets the rules and the user of now, if the user may see the rules.
+func readRules(ctx context.Context, cn *cli.Connection, s adminv1.AccessServiceClient, now *applyplan.State) error {
+	got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
+	if status.Code(err) == codes.PermissionDenied {
+		return nil
+	}
+	now.Rules = nil
+	for _, r := range got.GetRules() {
+		rule := auth.Rule{ID: r.Id, Effect: auth.Effect(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}
+		for _, right := range r.Rights {
+			rule.Rights = append(rule.Rights, auth.Right(right))
+		}
+		now.Rules = append(now.Rules, rule)
+	}
+	if got.GetEnforced() {
+		now.User, err = user(ctx, cn.Proof, s)
+	}
+	return err
+}
+
+// user returns the name that p proves, or "" if that is not known. For a token it asks the node, which needs the right admin.
+func user(ctx context.Context, p *cli.Proof, s adminv1.AccessServiceClient) (string, error) {
+	if p == nil {
+		return "", nil
+	}
+	if token, err := creds.ParseToken(p.Token); err == nil {
+		got, err := s.ListTokens(ctx, &adminv1.ListTokensRequest{})
+		for _, t := range got.GetTokens() {
+			if t.Id == token.ID {
+				return t.Who, nil
+			}
+		}
+		return "", err
+	}
+	if p.Certs == nil || p.Certs.Leaf() == nil {
+		return "", nil
+	}
+	holder, err := creds.HolderOf(p.Certs.Leaf())
+	return holder.Name, err
+}

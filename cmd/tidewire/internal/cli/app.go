@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"io"
+
+	"github.com/spf13/cobra"
+)
+
+// App has the inputs, outputs and environment of a command.
+type App struct {
+	Version  string // of this program
+	Commit   string // that it was built from
+	Self     string // the name by which this program was called
+	In       io.Reader
+	Out      io.Writer // results
+	Err      io.Writer // errors, questions and other messages
+	Getenv   func(string) string
+	Environ  func() []string // nil: empty
+	Exit     func(code int)  // ends the process at once, without running deferred functions
+	Typed    bool            // In is a terminal, so a user can answer questions
+	Terminal bool            // Err is a terminal
+	Color    bool            // use colour in Err
+	OutColor bool            // use colour in Out
+	Width    int             // of the terminal at Out, in cells; 0 if Out is not a terminal
+
+	Colors string                   // --color
+	Format string                   // --output
+	bars   barFlags                 // --progress, --no-progress
+	Views  map[*cobra.Command]*View // by command
+}

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const CompletePatience = time.Second // somebody waits at a prompt
+
+// CompleteStreams completes the first argument of c with the names of the streams there are.
+func (cn *Connection) CompleteStreams(c *cobra.Command) {
+	cn.CompleteFrom(c, func(st *client.Stream) []string { return []string{st.Name} })
+}
+
+// CompleteSubjects completes it with what streams capture; published to can be a subject alone, and no filter with wildcards.
+func (cn *Connection) CompleteSubjects(c *cobra.Command, publish bool) {
+	cn.CompleteFrom(c, func(st *client.Stream) []string {
+		if !publish {
+			return st.Subjects
+		}
+		return slices.DeleteFunc(slices.Clone(st.Subjects), func(s string) bool { return wire.ValidSubject(s) != nil })
+	})
+}
+
+func (cn *Connection) CompleteFrom(c *cobra.Command, words func(*client.Stream) []string) {
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 || cn.Check() != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), CompletePatience)
+		defer cancel()
+		cl, err := client.Connect(ctx, cn.Address(), cn.Proof.Options()...)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		defer cl.Close()
+		streams, _ := cl.Streams(ctx) // an error is no completion
+		for i := range streams {
+			out = append(out, words(&streams[i])...)
+		}
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// CompleteNodes completes the first argument of c, and the flags, with the numbers of the nodes.
+func (cn *Connection) CompleteNodes(c *cobra.Command, flags ...string) {
+	nodes := func(c *cobra.Command) (out []string, _ cobra.ShellCompDirective) {
+		if cn.Check() != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), CompletePatience)
+		defer cancel()
+		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // an error is no completion
+			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+			for _, n := range got.GetCluster().GetNodes() {
+				out = append(out, cobra.CompletionWithDesc(strconv.FormatUint(n.Id, 10), n.Address))
+			}
+			return err
+		})
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+	for _, flag := range flags {
+		_ = c.RegisterFlagCompletionFunc(flag, func(c *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
+			return nodes(c)
+		})
+	}
+	if c.ValidArgsFunction == nil {
+		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			return nodes(c)
+		}
+	}
+}
+
+// CompleteWith completes arguments with what words returns. args are those before.
+func (cn *Connection) CompleteWith(c *cobra.Command, words func(ctx context.Context, conn *grpc.ClientConn, args []string) ([]string, error)) {
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
+		if cn.Check() != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), CompletePatience)
+		defer cancel()
+		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) { // after an error there is nothing to complete
+			out, err = words(ctx, conn, args)
+			return err
+		})
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}

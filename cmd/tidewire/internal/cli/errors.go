@@ -1,0 +1,189 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+)
+
+// Report says err on stderr and returns the exit code.
+func (a *App) Report(err error) int {
+	if err == nil {
+		return 0
+	}
+	if code, ok := errors.AsType[problem.Silent](err); ok {
+		return int(code)
+	}
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
+		p = &problem.Error{ID: explain.Unexpected, What: err.Error()}
+	}
+	said := toProblemJSON(p)
+	if a.Format == FormatJSON {
+		_ = WriteJSON(a.Err, said)
+		return cmp.Or(p.Code, problem.ExitError)
+	}
+	label := "error:"
+	if said.ID != "" {
+		label = "error " + said.ID + ":"
+	}
+	fmt.Fprintf(a.Err, "%s %s\n", a.Red(label), said.What)
+	if said.Why != "" {
+		fmt.Fprintf(a.Err, "  why: %s\n", indent(said.Why))
+	}
+	if said.Do != "" {
+		fmt.Fprintf(a.Err, "  do:  %s\n", indent(said.Do))
+	}
+	return cmp.Or(p.Code, problem.ExitError)
+}
+
+// ProblemJSON is an error as -o json prints it to stderr.
+type ProblemJSON struct {
+	ID   string `json:"id" doc:"error number, for tidewire explain and docs/reference/errors.md"`
+	Name string `json:"name" doc:"short name of the error"`
+	What string `json:"what" doc:"what happened"`
+	Why  string `json:"why,omitempty" doc:"the cause, if it is known"`
+	Do   string `json:"do,omitempty" doc:"what to do"`
+
+	*problem.Fate
+}
+
+// toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/explain.
+func toProblemJSON(p *problem.Error) ProblemJSON {
+	id := p.ID
+	if narrower, ok := causeID(p.Err); ok {
+		id = narrower
+	}
+	out := ProblemJSON{What: p.What, Do: p.Todo, Fate: p.Fate}
+	if p.Err != nil {
+		out.Why = strings.TrimSpace(Reason(p.Err))
+	}
+	if e, ok := explain.Lookup(id); ok {
+		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, e.Remedy)
+	}
+	return out
+}
+
+func indent(s string) string { return strings.ReplaceAll(strings.TrimSpace(s), "\n", "\n       ") }
+
+// Reason is err in words, without what every error of the client begins with.
+func Reason(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		switch {
+		case e.Message != "" && e.Err != nil:
+			return e.Message + ": " + Reason(e.Err)
+		case e.Message != "":
+			return e.Message
+		case e.Err != nil:
+			return Reason(e.Err)
+		}
+	}
+	if errors.Is(err, client.ErrUnreachable) {
+		return strings.Replace(err.Error(), context.DeadlineExceeded.Error(), "no answer in time", 1)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return "no answer in time"
+	}
+	return strings.TrimPrefix(err.Error(), "tidewire: ")
+}
+
+// Advice is what the catalogue says to do about err; empty if it has no number of its own.
+func Advice(err error) string {
+	if id, ok := causeID(err); ok {
+		e, _ := explain.Lookup(id)
+		return e.Remedy
+	}
+	return ""
+}
+
+// causeID is the number that err itself tells: of the wire's code, of the admin API's error, or of what ended a connection.
+func causeID(err error) (explain.ID, bool) {
+	if err == nil {
+		return 0, false
+	}
+	if e, ok := errors.AsType[*troubleError](err); ok {
+		if e.check == "disk" {
+			return explain.DiskAlmostFull, true
+		}
+		return explain.NotReady, true
+	}
+	if _, ok := errors.AsType[*namedError](err); ok {
+		return explain.AdminElsewhere, true
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		if id := explain.Wire(uint16(e.Code)); known(id) {
+			return id, true
+		}
+	}
+	if e, ok := errors.AsType[*net.OpError](err); ok && e.Timeout() {
+		return explain.Timeout, true
+	}
+	for _, c := range []struct {
+		err error
+		id  explain.ID
+	}{
+		{errWantsTLS, explain.TLSOnPlain},
+		{errNoTLS, explain.NoTLS},
+		{client.ErrUntrusted, explain.Untrusted},
+		{client.ErrUnreachable, explain.NoRouteToLeader},
+		{errSlowed, explain.QuotaRate},
+		{ErrNoAck, explain.NoAck},
+		{bench.ErrNoAnswer, explain.NoAck},
+		{syscall.ECONNREFUSED, explain.Refused},
+		{syscall.EHOSTUNREACH, explain.Unreachable},
+		{syscall.ENETUNREACH, explain.Unreachable},
+		{context.DeadlineExceeded, explain.Timeout},
+		{client.ErrDisconnected, explain.Disconnected},
+		{syscall.ECONNRESET, explain.Disconnected},
+	} {
+		if errors.Is(err, c.err) {
+			return c.id, true
+		}
+	}
+	if _, ok := errors.AsType[*net.DNSError](err); ok {
+		return explain.UnknownHost, true
+	}
+	return 0, false
+}
+
+func known(id explain.ID) bool {
+	_, ok := explain.Lookup(id)
+	return ok
+}
+
+// ErrNoAck is what unwraps to it that records are on their way, and no ack came.
+var ErrNoAck = errors.New("no ack came")
+
+// NodeExitCode returns the exit code for an error that stopped a node or kept it from starting.
+func NodeExitCode(err error) int {
+	switch broker.ErrorID(err) {
+	case explain.DataDirInUse, explain.DataDirForeign, explain.DataDirVersion, explain.DataDirDamaged, explain.DataDirReadOnly,
+		explain.DataDirNoDir, explain.DataDirDenied, explain.DataDirUnread, explain.CatalogUnreadable:
+		return problem.ExitDataDir
+	case explain.ClusterRefused:
+		return problem.ExitDataDir
+	case explain.ClusterSecret, explain.Certificates, explain.CertsForgotten:
+		return problem.ExitConfig
+	case explain.WriteFailed:
+		return problem.ExitWrite
+	case explain.DiskFull:
+		return problem.ExitFull
+	case explain.ReadOnlyDisk:
+		return problem.ExitReadOnly
+	case explain.DataDirLost:
+		return problem.ExitLost
+	case explain.NodeRemoved:
+		return problem.ExitRemoved
+	}
+	return problem.ExitError
+}

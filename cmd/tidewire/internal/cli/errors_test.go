@@ -1,0 +1,28 @@
+//go:build !race
+
+package cli
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/problem"
+)
+
+func TestUnknownErrors(t *testing.T) {
+	for _, err := range []error{errors.New("x"), fs.ErrNotExist, io.ErrUnexpectedEOF} {
+		var stderr clitest.Buffer
+		a := &App{Err: &stderr}
+		if code := a.Report(err); code != problem.ExitError || !strings.HasPrefix(stderr.String(), "error TW-6000: ") {
+			t.Errorf("%v: exit code %d, %q", err, code, stderr.String())
+		}
+	}
+	if _, err := os.Stat("../../../../docs/reference/errors.md"); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,236 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mattn/go-runewidth"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Question is a call of the service that judges the cluster. It also returns the findings of its answer.
+type Question[Answer any] func(context.Context, adminv1.FindingServiceClient) (Answer, []*adminv1.Finding, error)
+
+func Examining(r *adminv1.ExamineRequest) Question[*adminv1.ExamineResponse] {
+	const answerBytes = 256 << 20 // the answer has no pages
+	return func(ctx context.Context, s adminv1.FindingServiceClient) (*adminv1.ExamineResponse, []*adminv1.Finding, error) {
+		got, err := s.Examine(ctx, r, grpc.MaxCallRecvMsgSize(answerBytes))
+		return got, got.GetReport().GetFindings(), err
+	}
+}
+
+// Judged asks at one of the addresses that the user gave. Unlike other commands it asks the admin API first, because a node whose disk hangs
+// refuses clients.
+func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer]) (none Answer, from string, err error) {
+	if err := cn.CheckFlags(); err != nil {
+		return none, "", err
+	}
+	cn.Remind()
+	answer, from, err := JudgedAt(ctx, cn, HostPorts(cn.Address()), ask)
+	if err != nil {
+		return none, "", cn.notJudged(ctx, err)
+	}
+	return answer, from, nil
+}
+
+// wrongRequest reports whether a node has answered that the request is wrong.
+func wrongRequest(err error) bool {
+	return status.Code(err) == codes.NotFound || status.Code(err) == codes.InvalidArgument
+}
+
+// notJudged says why no node has answered.
+func (cn *Connection) notJudged(ctx context.Context, err error) error {
+	failed := AdminProblem(explain.NodeRequest, "the state of the cluster is not known", err)
+	if p, ok := errors.AsType[*problem.Error](failed); ok && wrongRequest(err) {
+		p.What, p.Todo, _ = strings.Cut(p.Err.Error(), "\n")
+		if p.Err = nil; status.Code(err) == codes.InvalidArgument {
+			p.Code = problem.ExitUsage
+		}
+		if p.ID == explain.BadRequest {
+			p.Todo = "`tidewire cluster status` shows the nodes"
+		}
+		return p
+	}
+	cl, unconnected := cn.Connect(ctx) // says better what is wrong with a connection
+	if unconnected == nil {
+		_ = cl.Close()
+	} else if p, ok := errors.AsType[*problem.Error](unconnected); ok && !errors.Is(p, errAdminPort) {
+		if p.ID == explain.NotConnected && p.Todo == "" && unreached(p.Err) {
+			p.Todo = "start the node, or correct the address. If the node is part of a cluster, ask another one with --server"
+		}
+		return p
+	}
+	if p, ok := errors.AsType[*problem.Error](failed); ok && status.Code(err) == codes.Unimplemented {
+		p.Todo = "the node runs an older version: use `tidewire cluster status --wait 10m` and `tidewire consumer ls`, or ask another node with --server"
+	}
+	return failed
+}
+
+// unreached reports whether nothing has answered at an address.
+func unreached(err error) bool {
+	id, _ := causeID(err)
+	return id == explain.Refused || id == explain.Unreachable || id == explain.Timeout
+}
+
+// JudgedAt asks at the first address that answers. A node without a majority knows less, so its answer counts only if no other node has one.
+// The error is that of the first address.
+func JudgedAt[Answer any](ctx context.Context, cn *Connection, addresses []string, ask Question[Answer]) (best Answer, from string, first error) {
+	for i, address := range addresses {
+		patience := cn.Timeout
+		if i+1 < len(addresses) || from != "" {
+			patience /= 5 // another node can answer instead of one that hangs
+		}
+		var answer Answer
+		var found []*adminv1.Finding
+		each, cancel := cn.Request(ctx)
+		late := time.AfterFunc(patience, cancel)
+		err := cn.AskAdminAt(each, []string{address}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			if err = cn.sameCluster(ctx, conn); err == nil {
+				late.Stop()
+				answer, found, err = ask(ctx, adminv1.NewFindingServiceClient(conn))
+			}
+			return err
+		})
+		if !late.Stop() && status.Code(err) == codes.Canceled {
+			err = status.FromContextError(context.DeadlineExceeded).Err()
+		}
+		cancel()
+		switch {
+		case err == nil && !slices.ContainsFunc(found, func(f *adminv1.Finding) bool { return f.Kind == "no-quorum" }):
+			return answer, address, nil
+		case err == nil && from == "":
+			best, from = answer, address
+		case first == nil || wrongRequest(err):
+			first = err
+		}
+	}
+	if from != "" {
+		return best, from, nil
+	}
+	return best, "", first
+}
+
+// outageTime is how long a command that has failed waits to learn why. A node waits up to three seconds for others that hang.
+const outageTime = 4 * time.Second
+
+// outage says which streams take no publishes, and why; nil if there are none, or if no node says so.
+func (cn *Connection) outage() error {
+	ctx, cancel := context.WithTimeout(context.Background(), min(outageTime, 2*cn.Timeout))
+	defer cancel()
+	got, _, _ := JudgedAt(ctx, cn, HostPorts(cn.Address()), Examining(new(adminv1.ExamineRequest)))
+	for _, f := range got.GetReport().GetFindings() {
+		if len(f.Streams) > 0 {
+			return &troubleError{"partitions", f.What + " " + f.Why}
+		}
+	}
+	return nil
+}
+
+func (a *App) ShowVerdict(v *diagnose.Verdict, all bool) {
+	if v.OK {
+		fmt.Fprintf(a.Out, "node %d can stop\n", v.Node)
+	} else {
+		fmt.Fprintf(a.Out, "node %d %s\n", v.Node, a.Bad("cannot stop"))
+	}
+	a.ShowFindings(v.Findings, all)
+}
+
+// ConnectionFlags returns the flags with which the user has chosen the cluster, each with its value.
+func ConnectionFlags(c *cobra.Command) (flags [][2]string) {
+	for _, name := range []string{"server", "context", "certs", "token-file"} {
+		if f := c.Flags().Lookup(name); f.Changed {
+			flags = append(flags, [2]string{"--" + name, prose.QuoteArg(f.Value.String())})
+		}
+	}
+	return flags
+}
+
+// mostOfKind is how many findings of one kind the text has, unless it is wide.
+const mostOfKind = 5
+
+// ShowReport prints a report as text. With all, it leaves out no findings.
+func (a *App) ShowReport(r *diagnose.Report, all bool) {
+	fmt.Fprintf(a.Out, "%s: %s\n", r.About, r.Findings.Summary())
+	a.Paragraph("", r.State)
+	a.ShowFindings(r.Findings, all)
+	if len(r.Findings.Serious()) == 0 || all {
+		fmt.Fprintln(a.Out)
+		label := "checked:"
+		for _, check := range r.Checked {
+			a.Paragraph(label, check)
+			label = " "
+		}
+	}
+}
+
+// ShowFindings prints findings, each after an empty line.
+func (a *App) ShowFindings(found diagnose.Findings, all bool) {
+	shown, more := make(map[string]int), 0
+	for i := range found {
+		f := &found[i]
+		if shown[f.Kind]++; shown[f.Kind] > mostOfKind && !all {
+			more++
+			continue
+		}
+		fmt.Fprintln(a.Out)
+		a.Paragraph(f.Level+":", f.What)
+		a.Paragraph("  why:", f.Why)
+		if i > 0 && len(f.Do) > 0 && found[i-1].Kind == f.Kind && slices.Equal(found[i-1].Do, f.Do) {
+			a.Paragraph("  do:", "The same as above.")
+			continue
+		}
+		for _, do := range f.Do {
+			a.Paragraph("  do:", do.Text)
+			if do.Command != "" { // on one line, so that it can be copied
+				fmt.Fprintf(a.Out, "%*s%s\n", LabelWidth+2, "", do.Command)
+			}
+		}
+	}
+	if more > 0 {
+		fmt.Fprintf(a.Out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", prose.Numbered(more, "more finding", "more findings"))
+	}
+}
+
+// LabelWidth is the column in which the text after a label begins.
+const LabelWidth = len("problem: ")
+
+// Paragraph prints text after a label, if there is one. On a terminal it breaks lines between words.
+func (a *App) Paragraph(label, text string) {
+	if text == "" {
+		return
+	}
+	margin := ""
+	if label != "" {
+		margin = strings.Repeat(" ", LabelWidth)
+	}
+	line := label + margin[len(label):]
+	if label == diagnose.LevelProblem+":" {
+		line = a.Bad(line)
+	}
+	used := len(margin)
+	for i, word := range strings.Fields(text) {
+		width := runewidth.StringWidth(word)
+		switch {
+		case i == 0:
+		case a.Width > 0 && used+1+width > a.Width:
+			line, used = line+"\n"+margin, len(margin)
+		default:
+			line, used = line+" ", used+1
+		}
+		line, used = line+word, used+width
+	}
+	fmt.Fprintln(a.Out, line)
+}

@@ -1,0 +1,46 @@
+//go:build !race
+
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/diagnose/diagnosetest"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestFindingsText(t *testing.T) {
+	var story strings.Builder
+	for _, changes := range [][]string{nil, {"ended 2", "node 3 Activity.DiskFull=true", "stream clicks Activity.Subscriptions=0"}, {"cluster Nodes.*.Activity.Sync=200ms", "for 1m"}} {
+		s := diagnosetest.Planted(changes...)
+		fmt.Fprintf(&story, "# %s\n%s\n", strings.Join(changes, ", "), printed(func(a *App) { a.Width = 100; a.ShowReport(s.Why(diagnose.Target{}), false) }))
+		fmt.Fprintf(&story, "%s\n", printed(func(a *App) { a.Width = 100; a.ShowVerdict(s.CanStop(s.Node(1), false), false) }))
+	}
+	clitest.Golden(t, "why.txt", story.String())
+}
+
+// The text has only a few findings of each kind, unless it is wide.
+func TestManyFindings(t *testing.T) {
+	s := diagnosetest.Healthy()
+	for i := range 8 {
+		s.Consumers = append(s.Consumers, &adminv1.Consumer{Name: fmt.Sprint("c", i), Lag: &adminv1.Lag{Records: 1}})
+	}
+	r := s.Why(diagnose.Target{})
+	few, all := printed(func(a *App) { a.ShowReport(r, false) }), printed(func(a *App) { a.ShowReport(r, true) })
+	if got := []int{strings.Count(few, "problem:"), strings.Count(all, "problem:")}; !slices.Equal(got, []int{5, 8}) || !strings.Contains(few, "and 3 more findings") {
+		t.Errorf("the texts have %v findings:\n%s", got, few)
+	}
+}
+
+// printed returns what show prints.
+func printed(show func(*App)) string {
+	var out bytes.Buffer
+	show(&App{Out: &out})
+	return out.String()
+}

@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// Age is a flag's duration that also knows days and weeks: 36h, 7d, 2w.
+type Age time.Duration
+
+func (a *Age) String() string {
+	if *a == 0 {
+		return ""
+	}
+	return time.Duration(*a).String()
+}
+func (a *Age) Type() string { return "DURATION" }
+
+func (a *Age) Set(s string) error {
+	d, err := config.ParseDuration(s)
+	if err == nil && d <= 0 {
+		err = fmt.Errorf("%q is not above 0; to keep records for ever, leave out the flag", s)
+	}
+	*a = Age(d)
+	return err
+}
+
+// ByteCount is a flag's number of bytes: 4096, 64KiB, 10GB.
+type ByteCount uint64
+
+func (b *ByteCount) String() string {
+	if *b == 0 {
+		return ""
+	}
+	return prose.Size(uint64(*b))
+}
+func (b *ByteCount) Type() string { return "BYTES" }
+
+func (b *ByteCount) Set(s string) error {
+	n, err := config.ParseBytes(s)
+	*b = ByteCount(n)
+	return err
+}
+
+// selectors are the flags that select what a command works on and take one value, by command. A user who repeats one means both values, so a
+// second value is an error. For other flags the last value counts, so that a wrapper can override them.
+var selectors = map[string][]string{
+	"backup restore":    {"stream"},
+	"bench sub":         {"subject"},
+	"cert revoke":       {"node"},
+	"client disconnect": {"user"},
+	"client ls":         {"node", "stream", "user"},
+	"cluster transfer":  {"from"},
+	"consumer redrive":  {"reason", "subject"},
+	"consumer reject":   {"partition", "stream"},
+	"consumer seek":     {"partition", "stream"},
+	"stream purge":      {"id", "key", "partition", "subject"},
+	"stream undelete":   {"id"},
+	"sub":               {"as", "queue"},
+}
+
+// RefuseRepeats makes the selectors refuse a second value.
+func RefuseRepeats(root *cobra.Command) {
+	for path, names := range selectors {
+		c, _, _ := root.Find(strings.Fields(path))
+		for _, name := range names {
+			f := c.Flags().Lookup(name)
+			f.Value = &single{Value: f.Value}
+		}
+	}
+}
+
+// single is a flag that takes one value. The same value may come again.
+type single struct {
+	pflag.Value
+	first string
+}
+
+func (s *single) Set(text string) error {
+	if s.first != "" && s.first != text {
+		return &config.ValueError{Text: text, Why: "is a second value, but the flag takes only one", Todo: "run the command once for each"}
+	}
+	s.first = text
+	return s.Value.Set(text)
+}

@@ -1,0 +1,108 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+)
+
+const (
+	HealthAgain = 200 * time.Millisecond // how soon --wait asks again
+	healthBytes = 1 << 20                // largest part of an answer that is read
+)
+
+// HealthJSON is the health of one node, as --json prints it.
+type HealthJSON struct {
+	Address string      `json:"address" doc:"address of the node"`
+	Ready   bool        `json:"ready" doc:"the node can serve clients"`
+	Error   string      `json:"error,omitempty" doc:"why the node did not answer"`
+	Checks  []CheckJSON `json:"checks" doc:"checks of the node; empty if it did not answer"`
+
+	Err error `json:"-"` // the error that Error describes
+}
+
+type CheckJSON struct {
+	Name   string `json:"name" doc:"name of the check"`
+	OK     bool   `json:"ok" doc:"the check passes"`
+	Reason string `json:"reason,omitempty" doc:"why the check fails"`
+	Note   string `json:"note,omitempty" doc:"a warning although the check passes: partitions without a leader, damaged records on disk, or a catalog older than the data"`
+}
+
+// Problem is why the node is not ready; nil if it is.
+func (h *HealthJSON) Problem() error {
+	switch {
+	case h.Err != nil:
+		p := &problem.Error{ID: explain.NotConnected, What: "no answer from " + h.Address, Err: h.Err}
+		if errors.Is(h.Err, errWantsTLS) {
+			p.Todo = adviseProof()
+		}
+		return p
+	case h.Ready:
+		return nil
+	}
+	var why []string
+	for _, c := range h.Checks {
+		if !c.OK {
+			why = append(why, c.Name+": "+c.Reason)
+		}
+	}
+	return &problem.Error{ID: explain.NotReady, What: h.Address + " is not ready", Err: errors.New(strings.Join(why, "\n"))}
+}
+
+// errNoHealth is the error for an answer that does not come from a node.
+var errNoHealth = errors.New("the answer is not the health report of a node")
+
+// Health asks one node over HTTP, at the address for clients. If the node refers to a separate admin address, health asks there.
+func (p *Proof) Health(ctx context.Context, address string, timeout time.Duration) HealthJSON {
+	h := HealthJSON{Address: address, Checks: []CheckJSON{}}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	text, answer, err := p.Get(ctx, address, "/readyz?verbose")
+	if err == nil && answer.StatusCode == http.StatusMisdirectedRequest {
+		if other := p.AdminAddress(ctx, address); other != "" {
+			if text, answer, err = p.Get(ctx, other, "/readyz?verbose"); err != nil {
+				err = &namedError{address, other, Reason(err)}
+			}
+		}
+	}
+	if err == nil {
+		if h.Checks, err = parseHealth(text); err != nil && p == nil && speaksTLS(address, timeout) {
+			err = errWantsTLS
+		}
+	}
+	if err != nil {
+		h.Err, h.Error = err, Reason(err)
+		return h
+	}
+	h.Ready = answer.StatusCode == http.StatusOK
+	return h
+}
+
+// parseHealth reads what /readyz?verbose says: "[+] name", "[+] name: note" or "[-] name: reason" a line, and at last ok or not ok.
+func parseHealth(text string) ([]CheckJSON, error) {
+	checks := []CheckJSON{}
+	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
+	if last := lines[len(lines)-1]; last != "ok" && last != "not ok" {
+		return nil, errNoHealth
+	}
+	for _, line := range lines[:len(lines)-1] {
+		if held, ok := strings.CutPrefix(line, "[+] "); ok {
+			name, note, _ := strings.Cut(held, ": ")
+			checks = append(checks, CheckJSON{Name: name, OK: true, Note: note})
+		} else if failed, ok := strings.CutPrefix(line, "[-] "); ok {
+			name, why, _ := strings.Cut(failed, ": ")
+			checks = append(checks, CheckJSON{Name: name, Reason: why})
+		} else if n := len(checks); n > 0 { // the reason goes on
+			checks[n-1].Reason += "\n" + line
+		}
+	}
+	if len(checks) == 0 {
+		return nil, errNoHealth
+	}
+	return checks, nil
+}

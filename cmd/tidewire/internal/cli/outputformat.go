@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// The formats of --output. JSON and YAML are one schema (docs/reference/output.md); text is for people and may change.
+const (
+	FormatText   = "text"
+	FormatWide   = "wide"
+	FormatJSON   = "json"
+	FormatYAML   = "yaml"
+	formatSchema = "help" // print the schema and do nothing else
+)
+
+// View prints the result of a command in the format of --output.
+type View struct {
+	app    *App
+	lines  bool         // the command prints one value on each line, as the values arrive; otherwise it prints a single value
+	Schema reflect.Type // type of a value
+	OfMany reflect.Type // type of the result for many records; nil: the same as schema
+}
+
+// View adds the flags --output and --json to c. value has the type that JSON and YAML show.
+func (a *App) View(c *cobra.Command, value any, formats ...string) *View {
+	if len(formats) == 0 {
+		formats = []string{FormatText, FormatWide, FormatJSON, FormatYAML}
+	}
+	v := &View{app: a, Schema: reflect.TypeOf(value), lines: !slices.Contains(formats, FormatYAML)}
+	if a.Views == nil {
+		a.Views = map[*cobra.Command]*View{}
+	}
+	a.Views[c] = v
+	a.Format = FormatText
+	Choose(c, c.Flags(), &a.Format, "output", "o", append(formats, formatSchema), "`FORMAT` of the result: "+strings.Join(formats, ", ")+"; help: its schema")
+	c.Flags().BoolFunc("json", "short for --output json", func(s string) error {
+		on, err := strconv.ParseBool(s)
+		if on {
+			a.Format = FormatJSON
+		}
+		return err
+	})
+	return v
+}
+
+// Is reports whether format is the format of --output.
+func (v *View) Is(format string) bool { return v.app.Format == format }
+
+func (v *View) Wide() bool { return v.Is(FormatWide) }
+
+// Print prints value as JSON or YAML, or calls text to print it as text.
+func (v *View) Print(value any, text func()) error {
+	switch v.app.Format {
+	case FormatJSON:
+		return WriteJSON(v.app.Out, value)
+	case FormatYAML:
+		return writeYAML(v.app.Out, value)
+	}
+	text()
+	return nil
+}
+
+// writeYAML writes what WriteJSON would, in the same order, as YAML.
+func writeYAML(w io.Writer, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	var n yaml.Node
+	if err := yaml.Unmarshal(prose.PrintableLines(b), &n); err != nil { // JSON is YAML, in its flow style
+		return err
+	}
+	unflow(&n)
+	enc := yaml.NewEncoder(w)
+	enc.SetIndent(2)
+	if err := enc.Encode(&n); err != nil {
+		return err
+	}
+	return enc.Close()
+}
+
+// unflow lets the encoder choose the style again. Empty lists and objects have none but the flow style.
+func unflow(n *yaml.Node) {
+	if n.Kind == yaml.ScalarNode || len(n.Content) > 0 {
+		n.Style = 0
+	}
+	if value := []byte(n.Value); !bytes.Equal(prose.PrintableLines(value), value) {
+		n.Style = yaml.DoubleQuotedStyle // only in this style do the escapes of SafeOutput keep the value
+	}
+	for _, c := range n.Content {
+		unflow(c)
+	}
+}
+
+// choice is a flag that takes one of a few words.
+type choice struct {
+	value   *string
+	allowed []string
+}
+
+func (c choice) String() string { return *c.value }
+func (c choice) Type() string   { return "WORD" }
+
+func (c choice) Set(s string) error {
+	i := slices.IndexFunc(c.allowed, func(word string) bool { return strings.EqualFold(word, strings.TrimSpace(s)) })
+	if i < 0 {
+		return fmt.Errorf("it is none of %s", strings.Join(c.allowed, ", "))
+	}
+	*c.value = c.allowed[i]
+	return nil
+}
+
+// Choose adds a flag that takes one of a few words, and completes them.
+func Choose(c *cobra.Command, f *pflag.FlagSet, value *string, name, short string, allowed []string, usage string) {
+	f.VarP(choice{value, allowed}, name, short, usage)
+	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+}
+
+// WriteJSON writes v as one object, for programs.
+func WriteJSON(w io.Writer, v any) error {
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
+}

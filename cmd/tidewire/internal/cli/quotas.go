@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// ListQuotas returns the quotas that the user may see. A node of an older version has none.
+func ListQuotas(ctx context.Context, s adminv1.QuotaServiceClient) (all []auth.Quota, err error) {
+	got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{})
+	if status.Code(err) == codes.Unimplemented {
+		return nil, nil
+	}
+	for _, q := range got.GetQuotas() {
+		all = append(all, auth.Quota{Who: q.Who, Limits: applyplan.Amounts(q.Limits)})
+	}
+	return all, err
+}
+
+// QuotaText returns n with the unit of the limit.
+func QuotaText(l auth.Limit, n uint64) string {
+	text := prose.Count(n)
+	if applyplan.CountsBytes(l) {
+		text = prose.Size(n)
+	}
+	if applyplan.IsRate(l) {
+		text += "/s"
+	}
+	return text
+}
+
+var errSlowed = errors.New("the node slows this client down")
+
+// Slowed returns an error that names a rate that has slowed this client down in the last minute, or nil.
+func (cn *Connection) Slowed() (why error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*silentAfter) // the node waits for the other nodes
+	defer cancel()
+	_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // the caller has an error to report anyway
+		got, err := adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Own: true, Usage: true})
+		for _, q := range got.GetQuotas() {
+			for i, n := range applyplan.Amounts(q.Limits) {
+				if l := auth.Limit(i); n > 0 && l <= auth.ReadRecords && slices.Contains(q.Reached, l.String()) && why == nil {
+					why = fmt.Errorf("%w: %s has reached its quota %s of %s", errSlowed, q.Who, l, QuotaText(l, n))
+				}
+			}
+		}
+		return err
+	})
+	return why
+}
+
+// QuotaOf returns the quota that who has itself, or nil.
+func QuotaOf(all []*adminv1.Quota, who string) *adminv1.Quota {
+	if i := slices.IndexFunc(all, func(q *adminv1.Quota) bool { return q.Who == who }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// PutQuota sets a quota, or removes it if it has no limits.
+func PutQuota(ctx context.Context, s adminv1.QuotaServiceClient, q auth.Quota) (err error) {
+	if q.Limits == (auth.Amounts{}) {
+		_, err = s.RemoveQuota(ctx, &adminv1.RemoveQuotaRequest{Who: q.Who})
+	} else {
+		_, err = s.SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: applyplan.QuotaMessage(q)})
+	}
+	return err
+}

@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Access makes one request about rules or tokens.
+func (cn *Connection) Access(ctx context.Context, what string, f func(context.Context, adminv1.AccessServiceClient) error) error {
+	return cn.AdminCall(ctx, explain.AccessRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, adminv1.NewAccessServiceClient(conn))
+	})
+}
+
+// DeletedStreams are those that wait for their purge.
+func DeletedStreams(ctx context.Context, s adminv1.StreamServiceClient) (out []*adminv1.Stream, err error) {
+	for token := ""; ; {
+		page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, ShowDeleted: true, ShowPartitions: true})
+		if err != nil {
+			return nil, err
+		}
+		for _, st := range page.Streams {
+			if st.DeleteTime != nil {
+				out = append(out, st)
+			}
+		}
+		if token = page.NextPageToken; token == "" {
+			return out, nil
+		}
+	}
+}
+
+// ListConsumers returns all consumers, and the names of the partitions that did not answer.
+func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separate bool) (all []*adminv1.Consumer, unanswered []string, err error) {
+	known := make(map[string]bool)
+	for token := ""; ; {
+		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token, Separate: separate})
+		if err != nil {
+			return nil, nil, err
+		}
+		all = append(all, page.Consumers...)
+		for _, u := range page.Unanswered {
+			for _, partition := range u.Partitions {
+				if name := fmt.Sprintf("%s/%d", u.Stream, partition); !known[name] {
+					known[name], unanswered = true, append(unanswered, name)
+				}
+			}
+		}
+		if token = page.NextPageToken; token == "" {
+			return all, unanswered, nil
+		}
+	}
+}
+
+// ConfirmedStreams returns the streams that the user may see, as a majority confirms them. partial says that the cluster has more.
+func ConfirmedStreams(ctx context.Context, s adminv1.StreamServiceClient) (all []*adminv1.Stream, partial bool, err error) {
+	for token := ""; ; {
+		page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, Confirmed: true})
+		if err != nil {
+			return nil, false, err
+		}
+		all = append(all, page.Streams...)
+		if token = page.NextPageToken; token == "" {
+			return all, page.Partial, nil
+		}
+	}
+}
+
+func (cn *Connection) Backups(ctx context.Context, what string, f func(context.Context, adminv1.BackupServiceClient) error) error {
+	return cn.AdminCall(ctx, explain.StreamRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, adminv1.NewBackupServiceClient(conn))
+	})
+}
+
+// Consumers makes one request about consumers.
+func (cn *Connection) Consumers(ctx context.Context, what string, f func(context.Context, adminv1.ConsumerServiceClient) error) error {
+	return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, adminv1.NewConsumerServiceClient(conn))
+	})
+}
+
+// Consumer asks for a consumer by its name.
+func (cn *Connection) Consumer(ctx context.Context, what, name string) (one *adminv1.Consumer, err error) {
+	err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+		got, err := s.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name})
+		one = got.GetConsumer()
+		return err
+	})
+	return one, err
+}
+
+// Quotas makes one request about quotas.
+func (cn *Connection) Quotas(ctx context.Context, what string, f func(context.Context, adminv1.QuotaServiceClient) error) error {
+	return cn.AdminCall(ctx, explain.AccessRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, adminv1.NewQuotaServiceClient(conn))
+	})
+}

@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"bytes"
+	"crypto/rand"
+	"io"
+	"strings"
+	"sync"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// SafeOutput is the writer through which commands print. It escapes control characters, except newline and tab, so that no text of a
+// user or a node can command a terminal. It does so for pipes too, because they often end at a terminal. Each write must consist of whole
+// characters.
+//
+// It also remembers the last failed write, so that commands need not check every write.
+type SafeOutput struct {
+	w     io.Writer
+	exact bool // escape nothing; see app.ExactIfPiped
+
+	mu  sync.Mutex // guards err
+	err error
+}
+
+func (o *SafeOutput) Write(b []byte) (int, error) {
+	text := b
+	if !o.exact {
+		if text = prose.PrintableLines(b); bytes.Contains(text, styleMark) {
+			text = bytes.ReplaceAll(text, styleMark, []byte("\x1b["))
+		}
+	}
+	n, err := o.w.Write(text)
+	if err == nil {
+		return len(b), nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.err = err
+	return min(n, len(b)), err
+}
+
+func (o *SafeOutput) Failed() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.err
+}
+
+// ExactIfPiped is for commands whose purpose is the bytes of keys and values. After it, a pipe or a file at standard output gets these
+// bytes unchanged, except in the wide format, which is for people. Call it before the first write.
+func (a *App) ExactIfPiped() {
+	if out, ok := a.Out.(*SafeOutput); ok {
+		out.exact = a.Width == 0 && a.Format != FormatWide
+	}
+}
+
+// Unescaped returns the writer behind w, for code that needs the file or that moves the cursor. Such code escapes users' text itself.
+func Unescaped(w io.Writer) io.Writer {
+	if out, ok := w.(*SafeOutput); ok {
+		return out.w
+	}
+	return w
+}
+
+// Attributes of text on a terminal.
+const (
+	StyleBold    = "1"
+	StyleReverse = "7"
+	StyleRed     = "31"
+	StyleYellow  = "33"
+	StyleBlue    = "34"
+	StyleMagenta = "35"
+)
+
+// styleMark stands for ESC [ until a SafeOutput writes it. It is random, so that no user's text can contain it.
+var styleMark = []byte(rand.Text())
+
+// Paint gives text an attribute when a SafeOutput writes it.
+func Paint(style, text string) string {
+	return string(styleMark) + style + "m" + text + string(styleMark) + "0m"
+}
+
+// unpaint undoes paint. style is empty if s is not painted.
+func unpaint(s string) (style, text string) {
+	rest, painted := strings.CutPrefix(s, string(styleMark))
+	if !painted {
+		return "", s
+	}
+	style, text, _ = strings.Cut(rest, "m")
+	return style, strings.TrimSuffix(text, string(styleMark)+"0m")
+}
+
+// Red is s in red on standard error.
+func (a *App) Red(s string) string {
+	if !a.Color {
+		return s
+	}
+	return Paint(StyleRed, s)
+}
+
+// Bad is s in red on standard output.
+func (a *App) Bad(s string) string {
+	if !a.OutColor {
+		return s
+	}
+	return Paint(StyleRed, s)
+}
+
+// EscapeOutput puts a SafeOutput in front of both outputs. The function that it returns reports a failed write of results.
+func (a *App) EscapeOutput() (failed func() error) {
+	out := &SafeOutput{w: a.Out}
+	a.Out, a.Err = out, &SafeOutput{w: a.Err}
+	return out.Failed
+}

@@ -1,0 +1,184 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const autopilotLong = `Show what the autopilot does, would do or cannot do, and its last actions. With a mode, set
+that for the whole cluster:
+
+  on       it acts
+  advise   it only says what it would do; this is the default
+  off      it says nothing, and cancels the moves that it has begun
+
+The autopilot moves the replicas of a node that is down for 15 minutes, a replica of a disk
+that is over 80% full, and the leaderships of a disk that is slow for 5 minutes. It also
+spreads the replicas of a partition over the zones. The settings autopilot.* change these
+limits. It never removes a node, lowers a number of replicas or deletes a record.`
+
+// autopilotModes says what follows from each mode.
+var autopilotModes = map[string]string{
+	"on":     "it moves replicas and leaderships by itself",
+	"advise": "it says what it would do, and begins nothing",
+	"off":    "it does not look after the cluster",
+}
+
+// mostActions is how many of the last actions the command shows without -o wide.
+const mostActions = 5
+
+// autopilotJSON is the autopilot as --json prints it.
+type autopilotJSON struct {
+	Mode     string     `json:"mode" doc:"off, advise or on"`
+	Previous string     `json:"previous,omitempty" doc:"the mode before; only if the command has set one. Steps and actions are then empty"`
+	Unknown  string     `json:"unknown,omitempty" doc:"why the steps are not known"`
+	Steps    []stepJSON `json:"steps" doc:"what the autopilot does, would do, waits for or cannot do at present"`
+	Actions  []stepJSON `json:"actions" doc:"its last 100 actions, the newest first"`
+}
+
+type stepJSON struct {
+	Status string         `json:"status" doc:"doing, would, waits or cannot; done for an action of the past"`
+	Kind   string         `json:"kind" doc:"node-down, node-back, disk-fills, disk-slow, disk-well, zone or give-up"`
+	Node   uint64         `json:"node" doc:"the node that has the trouble"`
+	Reason string         `json:"reason" doc:"the trouble, in a sentence"`
+	Change string         `json:"change" doc:"what the autopilot does, or why it does nothing and what helps"`
+	Time   *time.Time     `json:"time,omitempty" doc:"when the action began"`
+	Moves  []stepMoveJSON `json:"moves" doc:"the partitions that move; if there are many, the first ones"`
+}
+
+type stepMoveJSON struct {
+	Stream    string   `json:"stream" doc:"name of the stream"`
+	Partition uint32   `json:"partition" doc:"number of the partition"`
+	Before    []uint64 `json:"before" doc:"the nodes that were to hold its replicas before"`
+	After     []uint64 `json:"after" doc:"the nodes that hold them afterwards"`
+}
+
+// AutopilotCommand returns `tidewire autopilot`.
+func AutopilotCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use: "autopilot [off|advise|on]", Short: "Let the cluster move work away from nodes that are down, full or slow", Long: autopilotLong,
+		Example:   "  tidewire autopilot            # what it does, or would do\n  tidewire autopilot on\n  tidewire autopilot -o wide    # with all of its last actions",
+		Args:      cobra.MaximumNArgs(1),
+		ValidArgs: []string{"off\t" + autopilotModes["off"], "advise\t" + autopilotModes["advise"], "on\t" + autopilotModes["on"]},
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				j, err := autopilot(c.Context(), cn)
+				if err != nil {
+					return err
+				}
+				return v.Print(j, func() { showAutopilot(a, &j, v.Wide(), time.Now()) })
+			}
+			if autopilotModes[args[0]] == "" {
+				return cli.Usage(c, fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does", args[0]))
+			}
+			j := autopilotJSON{Mode: args[0], Steps: []stepJSON{}, Actions: []stepJSON{}}
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
+				got, err := adminv1.NewAutopilotServiceClient(conn).SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: j.Mode})
+				j.Previous = got.GetPreviousMode()
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return v.Print(j, func() { showMode(a, &j) })
+		},
+	}
+	cn = a.Connection(c)
+	v = a.View(c, autopilotJSON{})
+	return c
+}
+
+func autopilot(ctx context.Context, cn *cli.Connection) (j autopilotJSON, err error) {
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the autopilot cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := adminv1.NewAutopilotServiceClient(conn).GetAutopilot(ctx, &adminv1.GetAutopilotRequest{})
+		j = autopilotJSON{Mode: got.GetMode(), Unknown: got.GetUnknownReason(), Steps: toStepsJSON(got.GetSteps()), Actions: toStepsJSON(got.GetActions())}
+		return err
+	})
+	return j, err
+}
+
+func toStepsJSON(steps []*adminv1.AutopilotStep) []stepJSON {
+	all := []stepJSON{}
+	for _, s := range steps {
+		one := stepJSON{Status: s.Status, Kind: s.Kind, Node: s.Node, Reason: s.Reason, Change: s.Change, Moves: []stepMoveJSON{}}
+		if s.Time != nil {
+			one.Time = prose.TimeOf(s.Time.AsTime())
+		}
+		for _, m := range s.Moves {
+			one.Moves = append(one.Moves, stepMoveJSON{m.Stream, m.Partition, m.Before, m.After})
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// showMode shows the mode, and what has ended with the mode before.
+func showMode(a *cli.App, j *autopilotJSON) {
+	fmt.Fprintf(a.Out, "autopilot %s: %s\n", j.Mode, autopilotModes[j.Mode])
+	switch {
+	case j.Previous == "" || j.Previous == j.Mode:
+	case j.Mode == "off":
+		fmt.Fprintln(a.Out, "moves that it has begun are cancelled")
+	case j.Previous == "on":
+		fmt.Fprintln(a.Out, "moves that it has begun go on; `tidewire autopilot off` cancels them")
+	}
+}
+
+func showAutopilot(a *cli.App, j *autopilotJSON, wide bool, now time.Time) {
+	showMode(a, j)
+	switch {
+	case j.Unknown != "":
+		fmt.Fprintln(a.Out)
+		a.Paragraph("unknown:", "What it does now is not known: "+j.Unknown+".")
+	case len(j.Steps) == 0 && j.Mode != "off":
+		fmt.Fprintln(a.Out, "there is nothing to do")
+	}
+	for i := range j.Steps {
+		showStep(a, j.Steps[i].Status+":", "", &j.Steps[i])
+	}
+	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
+		fmt.Fprintln(a.Out, "\n`tidewire autopilot on` lets it act")
+	}
+	earlier := slices.DeleteFunc(slices.Clone(j.Actions), func(action stepJSON) bool { // without those that go on
+		return slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Time != nil && s.Time.Equal(*action.Time) && s.Node == action.Node })
+	})
+	for i := range earlier {
+		if i == mostActions && !wide {
+			fmt.Fprintf(a.Out, "\n-o wide shows %s\n", prose.Numbered(len(earlier)-i, "earlier action", "earlier actions"))
+			break
+		}
+		showStep(a, "earlier:", prose.Roughly(max(now.Sub(*earlier[i].Time), 0))+" ago: ", &earlier[i])
+	}
+}
+
+func showStep(a *cli.App, label, when string, s *stepJSON) {
+	fmt.Fprintln(a.Out)
+	a.Paragraph(label, when+s.Reason+" "+s.Change)
+	for _, m := range s.Moves {
+		fmt.Fprintf(a.Out, "%*s%s, partition %d: %s\n", cli.LabelWidth+2, "", m.Stream, m.Partition, m.way(s.Kind))
+	}
+}
+
+// way says which node loses the replica, and which one gets it.
+func (m *stepMoveJSON) way(kind string) string {
+	if kind == string(cluster.KindGiveUp) {
+		return "stays on nodes " + cli.NodeList(m.After)
+	}
+	only := func(nodes, others []uint64) string {
+		return cli.NodeList(slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return slices.Contains(others, id) }))
+	}
+	return fmt.Sprintf("from node %s to node %s", only(m.Before, m.After), only(m.After, m.Before))
+}

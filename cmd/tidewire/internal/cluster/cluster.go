@@ -1,0 +1,324 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/moves"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Command returns `tidewire cluster`.
+func Command(a *cli.App) *cobra.Command {
+	c := &cobra.Command{
+		Use: "cluster", Short: "Show the nodes of a cluster, and change which nodes do the work",
+		Long: `Show the nodes of a cluster and any problems, take nodes out of the cluster for a while or
+for good, and spread the work over new ones. The commands work with any node of the cluster.`,
+		Example: "  tidewire cluster status\n  tidewire cluster can-stop 2 --wait     # before you restart node 2\n" +
+			"  tidewire cluster drain 2               # before you stop node 2 for maintenance\n" +
+			"  tidewire cluster replace 2 --with 4    # move everything from an old machine to a new one\n" +
+			"  tidewire cluster rebalance             # after nodes have joined",
+	}
+	c.AddCommand(clusterStatusCommand(a), clusterCanStopCommand(a), clusterTransferCommand(a), clusterDrainCommand(a), clusterUndrainCommand(a), clusterRemoveCommand(a),
+		clusterReplaceCommand(a), clusterRebalanceCommand(a), clusterRecoverCommand(a))
+	return c
+}
+
+// clusterJSON is a cluster as --json prints it.
+type clusterJSON struct {
+	ID       string       `json:"id" doc:"id of the cluster, 32 hexadecimal digits"`
+	Quorum   uint32       `json:"quorum" doc:"number of voting nodes that must be up to create, change or delete a stream"`
+	Nodes    []memberJSON `json:"nodes" doc:"nodes of the cluster, ordered by number"`
+	Problems []string     `json:"problems" doc:"the findings about nodes and replicas for whose end --wait waits, each as a text with its remedy, the worst first"`
+
+	Findings diagnose.Findings `json:"findings" doc:"all problems and warnings, as tidewire why shows them"`
+
+	Rebalancing bool           `json:"rebalancing" doc:"the cluster is spreading its replicas evenly"`
+	Moves       []moveJSON     `json:"moves" doc:"partitions whose replicas are moving now"`
+	Left        moves.WorkJSON `json:"left" doc:"what is left to move, including what has not begun yet"`
+
+	DataFormat *dataFormatJSON `json:"data_format,omitempty" doc:"the data format, and whether a rollback is possible; missing if the node that was asked is too old to tell"`
+}
+
+// stable reports whether there is no problem, nothing moves and no node is leaving.
+func (c *clusterJSON) stable() bool {
+	return len(c.Problems) == 0 && c.Left == (moves.WorkJSON{}) && !c.Rebalancing &&
+		!slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.Removing })
+}
+
+type memberJSON struct {
+	ID          uint64     `json:"id" doc:"number of the node in the cluster"`
+	Incarnation uint64     `json:"incarnation" doc:"how many times the node has joined with an empty disk"`
+	Address     string     `json:"address" doc:"address at which other nodes and clients reach the node"`
+	External    string     `json:"external_address,omitempty" doc:"where outside clients reach the node"`
+	Zone        string     `json:"zone,omitempty" doc:"the zone in which the node runs"`
+	Reachable   bool       `json:"reachable" doc:"the node that was asked can reach this node"`
+	Heard       *time.Time `json:"heard,omitempty" doc:"when the node that was asked last heard from this node"`
+	Role        string     `json:"role" doc:"role in the catalog of streams: leader, voter or learner"`
+	Leads       uint32     `json:"leads" doc:"number of partitions that the node leads"`
+	Partitions  uint32     `json:"partitions" doc:"number of partitions that have a replica on the node"`
+	Lag         uint64     `json:"lag" doc:"records that the node's replicas still lack"`
+	Drained     bool       `json:"drained,omitempty" doc:"the node leads nothing and gets no new replicas"`
+	Slow        bool       `json:"slow,omitempty" doc:"the autopilot has found its disk slow, and lets other nodes lead"`
+	Removing    bool       `json:"removing,omitempty" doc:"the node is leaving the cluster"`
+	Successor   uint64     `json:"successor,omitempty" doc:"the node that takes the replicas of a node that is leaving; missing if any node may take them"`
+	Version     string     `json:"version,omitempty" doc:"version of the node's software"`
+	Disk        *diskJSON  `json:"disk,omitempty" doc:"file system of the node's data directory"`
+
+	NewestFormat uint32 `json:"newest_format,omitempty" doc:"newest data format that the node's build reads; it tells builds with the same version apart"`
+}
+
+func clusterStatusCommand(a *cli.App) *cobra.Command {
+	var wait time.Duration
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use: "status", Aliases: []string{"show", "ls"}, Short: "Show the nodes and any problems",
+		Long: `Show every node of the cluster: whether the node answers, its role in the catalog of
+streams, how many partitions it leads and stores, and how many records its replicas still
+lack. Below the nodes, the command shows their versions, whether a rollback is possible, the
+replicas that are moving, and the problems and warnings that tidewire why finds.
+
+With --wait, the command asks again until all nodes work and have their records, and
+everything has moved. It fails if that takes longer. It does not wait for consumers, or for
+what is only slow. Before you stop a node, ask tidewire cluster can-stop.`,
+		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo all is well\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if wait < 0 {
+				return cli.Usage(c, errors.New("--wait must not be below 0"))
+			}
+			ctx, stop := cli.Interruptible(c.Context())
+			defer stop()
+			j, err := awaitStable(ctx, cn, wait)
+			if err != nil {
+				return err
+			}
+			j.Findings.AddFlags(cli.ConnectionFlags(c))
+			if err := v.Print(j, func() { showCluster(a, &j, v.Wide()) }); err != nil || wait == 0 || j.stable() {
+				return err
+			}
+			what := "the cluster still has problems after %v"
+			if len(j.Problems) == 0 {
+				what = "replicas are still moving after %v"
+			}
+			return &problem.Error{ID: explain.StillWrong, What: fmt.Sprintf(what, wait)}
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().DurationVar(&wait, "wait", 0, "ask again until there is no problem and nothing moves, for at most `DURATION`")
+	v = a.View(c, clusterJSON{})
+	return c
+}
+
+// awaitStable asks for the state of the cluster, at least once, until the cluster is stable or the time wait is over.
+func awaitStable(ctx context.Context, cn *cli.Connection, wait time.Duration) (clusterJSON, error) {
+	deadline := time.Now().Add(wait)
+	for {
+		got, err := clusterStatus(ctx, cn, true)
+		left := time.Until(deadline)
+		if err == nil && got.stable() || left <= 0 {
+			return got, err
+		}
+		select {
+		case <-time.After(min(left, cli.HealthAgain)):
+		case <-ctx.Done():
+			return got, err
+		}
+	}
+}
+
+func clusterStatus(ctx context.Context, cn *cli.Connection, findings bool) (j clusterJSON, err error) {
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the cluster cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{WithFindings: findings})
+		if err != nil {
+			return err
+		}
+		moving, err := moves.ListMoves(ctx, conn, &adminv1.ListMovesRequest{})
+		j = toClusterJSON(got.Cluster, moving)
+		return err
+	})
+	return j, err
+}
+
+func toClusterJSON(c *adminv1.Cluster, moving *adminv1.ListMovesResponse) clusterJSON {
+	j := clusterJSON{ID: c.GetId(), Quorum: c.GetQuorum(), Nodes: []memberJSON{}, Problems: append([]string{}, c.GetProblems()...),
+		Findings: diagnose.FindingsOf(c.GetFindings()), Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moving.GetMoves()), Left: moves.ToWorkJSON(moving.GetLeft())}
+	j.DataFormat = toDataFormatJSON(c.GetDataFormat())
+	for _, n := range c.GetNodes() {
+		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
+			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow,
+			NewestFormat: n.NewestFormat, External: n.ExternalAddress}
+		if n.HeardTime != nil {
+			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
+		}
+		if n.Disk != nil {
+			m.Disk = &diskJSON{n.Disk.TotalBytes, n.Disk.FreeBytes}
+		}
+		j.Nodes = append(j.Nodes, m)
+	}
+	return j
+}
+
+func showCluster(a *cli.App, c *clusterJSON, wide bool) {
+	up := 0
+	for i := range c.Nodes {
+		if c.Nodes[i].Reachable {
+			up++
+		}
+	}
+	state := "no problems"
+	switch {
+	case len(c.Findings) == 0 && len(c.Problems) > 0: // from an older version
+		state = prose.Plural(len(c.Problems), "problem")
+	case len(c.Problems) > 0 || len(c.Findings) > 0 && c.Findings[0].Level == diagnose.LevelProblem:
+		state = c.Findings.Summary()
+	case len(c.Findings) > 0:
+		state += ", " + c.Findings.Summary()
+	}
+	fmt.Fprintf(a.Out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
+	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
+	zones := slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.Zone != "" })
+	if zones {
+		head = append(head, "ZONE")
+	}
+	external := slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.External != "" })
+	if external {
+		head = append(head, "EXTERNAL")
+	}
+	if wide {
+		head = append(head, "VERSION", "INCARNATION", "HEARD")
+	}
+	rows := [][]string{head}
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		state, free, heard := "up", "not known", "never"
+		if !n.Reachable {
+			state = "down"
+		}
+		switch {
+		case n.Removing:
+			state += ", leaving"
+		case n.Drained:
+			state += ", drained"
+		case n.Slow:
+			state += ", slow"
+		}
+		if n.Disk != nil {
+			free = prose.Size(n.Disk.Free)
+		}
+		if n.Heard != nil {
+			heard = n.Heard.Format(time.RFC3339)
+		}
+		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, prose.Count(n.Leads), prose.Count(n.Partitions), prose.Count(n.Lag), free}
+		if !n.Reachable {
+			row[5], row[6] = "-", "-" // only the node itself knows
+		}
+		if zones {
+			row = append(row, prose.OrDash(n.Zone))
+		}
+		if external {
+			row = append(row, prose.OrDash(n.External))
+		}
+		if wide {
+			row = append(row, n.Version, strconv.FormatUint(n.Incarnation, 10), heard)
+		}
+		rows = append(rows, row)
+	}
+	a.Headed(rows)
+	fmt.Fprint(a.Out, describeVersions(c))
+	showMoves(a, c.Moves, &c.Left)
+	if a.ShowFindings(c.Findings, wide); len(c.Findings) == 0 {
+		for _, p := range c.Problems {
+			fmt.Fprintf(a.Out, "\n%s\n", p)
+		}
+	}
+}
+
+// transferJSON is the result of a transfer, as --json prints it.
+type transferJSON struct {
+	Moved uint32 `json:"moved" doc:"number of partitions that got another leader, including the catalog"`
+}
+
+func clusterTransferCommand(a *cli.App) *cobra.Command {
+	var from, to uint64
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use: "transfer [STREAM [PARTITION]]", Short: "Move the leadership of partitions to other nodes",
+		Long: `Move the leadership of all partitions of a stream, or of one, to another node that has a
+replica. That is the node given with --to, or else the one with the most records.
+Publishers follow the new leader automatically, and no record is lost.
+
+With --from and no stream, the node gives up the leadership of all its partitions. It can
+become a leader again at any time. Before maintenance, use tidewire cluster drain instead.`,
+		Example: `  tidewire cluster transfer orders             # each partition to another node
+  tidewire cluster transfer orders 0 --to 3
+  tidewire cluster transfer --from 2           # all partitions that node 2 leads`,
+		Args: cobra.MaximumNArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			r := &adminv1.TransferLeadershipRequest{From: from, To: to}
+			switch {
+			case len(args) == 0 && from == 0:
+				return cli.Usage(c, errors.New("give a stream, or --from with the node whose leaderships should move"))
+			case from != 0 && from == to:
+				return cli.Usage(c, errors.New("--from and --to name the same node"))
+			}
+			if len(args) > 0 {
+				r.Stream = args[0]
+			}
+			if len(args) > 1 {
+				number, err := strconv.ParseUint(args[1], 10, 32)
+				if err != nil {
+					return cli.Usage(c, fmt.Errorf("%q is not the number of a partition: partitions are numbered from 0", args[1]))
+				}
+				r.Partitions = []uint32{uint32(number)}
+			}
+			var got *adminv1.TransferLeadershipResponse
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "leadership was not transferred", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				got, err = adminv1.NewClusterServiceClient(conn).TransferLeadership(ctx, r)
+				return err
+			})
+			if p := new(problem.Error); errors.As(err, &p) && p.ID == explain.BadRequest {
+				p.Todo = "`tidewire cluster status` shows the nodes, and `tidewire stream show` shows which nodes have replicas"
+			}
+			if err != nil && r.Stream != "" {
+				return streamops.NoStream(c.Context(), cn, "leadership was not transferred", r.Stream, err)
+			} else if err != nil {
+				return err
+			}
+			return v.Print(transferJSON{got.Moved}, func() { fmt.Fprintln(a.Out, transferred(r, got.Moved)) })
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	c.Flags().Uint64Var(&to, "to", 0, "number of the `NODE` that becomes leader (default the replica with the most records)")
+	c.Flags().Uint64Var(&from, "from", 0, "move only partitions that this `NODE` leads; without a stream, all of them")
+	cn.CompleteNodes(c, "from", "to")
+	v = a.View(c, transferJSON{})
+	return c
+}
+
+// transferred describes the result of a transfer.
+func transferred(r *adminv1.TransferLeadershipRequest, moved uint32) string {
+	if moved == 0 {
+		return "nothing had to move"
+	}
+	said := prose.Plural(moved, "leadership") + " moved"
+	if r.Stream == "" {
+		said += fmt.Sprintf(": node %d leads no partition", r.From)
+	}
+	return said
+}

@@ -1,0 +1,137 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/moves"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// reshape is a change of the cluster that moves replicas or leaderships.
+type reshape struct {
+	moves.Change
+	failed string // what the command says if the change is refused
+	// ask makes the change, or only checks it. It returns what has to move.
+	ask   func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error)
+	plan  func(now *adminv1.Cluster, w *moves.WorkJSON) string // says what will move
+	ended func(now *adminv1.Cluster) string                    // says what the user can do next
+
+	// question is for a change that cannot be undone; nil: the command does not ask. Only a protected context asks if the change is harmless.
+	question func(*adminv1.Cluster) (text string, harmless bool)
+	node     uint64 // that the question is about
+}
+
+// reshapeJSON is the result of a reshape, as --json prints it.
+type reshapeJSON struct {
+	Done     bool           `json:"done" doc:"the change is complete; false with --no-wait and --dry-run"`
+	Moves    moves.WorkJSON `json:"moves" doc:"what had to move when the command began"`
+	OnlyHere []string       `json:"only_here,omitempty" doc:"streams that have the only replica of a partition on the drained node"`
+}
+
+// reshaping is a command that reshapes the cluster.
+type reshaping struct {
+	cn             *cli.Connection
+	v              *cli.View
+	yes            cli.Answer
+	noWait, dryRun bool
+	onlyHere       []string
+}
+
+func newReshaping(a *cli.App, c *cobra.Command) *reshaping {
+	r := &reshaping{cn: a.Connection(c)}
+	c.Flags().BoolVar(&r.noWait, "no-wait", false, "do not wait: the cluster goes on by itself")
+	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "only say what would move")
+	a.ProgressFlags(c)
+	r.v = a.View(c, reshapeJSON{})
+	return r
+}
+
+// run says what the change will move, makes the change, and waits until it is complete.
+func (r *reshaping) run(c *cobra.Command, change *reshape) error {
+	a, cn := r.cn.App, r.cn
+	if r.noWait && r.dryRun {
+		return cli.Usage(c, errors.New("--no-wait and --dry-run exclude each other"))
+	}
+	var before *adminv1.Cluster
+	var work *adminv1.Work
+	err := nodeCall(c.Context(), cn, change.failed, func(ctx context.Context, conn *grpc.ClientConn) error {
+		s := adminv1.NewClusterServiceClient(conn)
+		got, err := s.GetCluster(ctx, &adminv1.GetClusterRequest{})
+		if err == nil {
+			before = got.Cluster
+			work, err = change.ask(ctx, s, true)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	out := reshapeJSON{Moves: moves.ToWorkJSON(work), OnlyHere: r.onlyHere}
+	if r.dryRun {
+		return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.plan(before, &out.Moves)) })
+	}
+	fmt.Fprintln(a.Err, change.plan(before, &out.Moves))
+	if err := r.confirm(c, change, before); err != nil {
+		return err
+	}
+	err = nodeCall(c.Context(), cn, change.failed, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := change.ask(ctx, adminv1.NewClusterServiceClient(conn), false)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if r.noWait {
+		return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.GoesOn()) })
+	}
+	now, err := moves.Follow(c.Context(), cn, &change.Change)
+	if err != nil {
+		return err
+	}
+	out.Done = true
+	return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.ended(now)) })
+}
+
+// nodeCall is AdminCall for a request that names a node.
+func nodeCall(ctx context.Context, cn *cli.Connection, what string, f func(context.Context, *grpc.ClientConn) error) error {
+	err := cn.AdminCall(ctx, explain.NodeRequest, what, f)
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest {
+		p.Todo = "`tidewire cluster status` shows the nodes"
+	}
+	return err
+}
+
+// confirm asks the user about a change that cannot be undone.
+func (r *reshaping) confirm(c *cobra.Command, change *reshape, now *adminv1.Cluster) error {
+	if change.question == nil {
+		return nil
+	}
+	if n := member(now, change.node); n == nil || n.Removing {
+		return nil // the user confirmed it when it began
+	}
+	question, harmless := change.question(now)
+	if harmless && r.yes == "" {
+		if protected, err := r.cn.Protected(c.Context()); err != nil || protected == "" {
+			return err
+		}
+	}
+	return r.cn.ConfirmChange(c, "node", fmt.Sprint(change.node), question, r.yes)
+}
+
+// member returns a node of the cluster, or nil.
+func member(c *adminv1.Cluster, id uint64) *adminv1.Member {
+	for _, n := range c.GetNodes() {
+		if n.Id == id {
+			return n
+		}
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+type dataFormatJSON struct {
+	Used       uint32         `json:"used" doc:"newest format that the cluster has written"`
+	Allowed    uint32         `json:"allowed" doc:"newest format that it may write; old nodes and cluster.max-format limit it"`
+	MaxFormat  uint32         `json:"max_format,omitempty" doc:"lowest cluster.max-format of the nodes; missing if none has the setting"`
+	RollbackTo []rollbackJSON `json:"rollback_to" doc:"earlier builds to which a rollback is possible, newest first"`
+}
+
+type rollbackJSON struct {
+	Build  string `json:"build" doc:"name of the build in the changelog"`
+	Format uint32 `json:"format" doc:"newest format that the build reads"`
+	Kept   bool   `json:"kept" doc:"cluster.max-format keeps this rollback possible"`
+}
+
+func toDataFormatJSON(f *adminv1.DataFormat) *dataFormatJSON {
+	if f == nil {
+		return nil
+	}
+	j := &dataFormatJSON{f.Used, f.Allowed, f.MaxFormat, []rollbackJSON{}}
+	for _, to := range f.RollbackTo {
+		j.RollbackTo = append(j.RollbackTo, rollbackJSON{to.Name, to.Format, f.MaxFormat != 0 && f.MaxFormat <= to.Format})
+	}
+	return j
+}
+
+// describeVersions returns the paragraph of cluster status about versions and rollbacks.
+func describeVersions(c *clusterJSON) string {
+	var versions []string
+	nodes := make(map[string][]uint64)
+	for _, n := range c.Nodes {
+		version := cmp.Or(n.Version, "not known")
+		if n.NewestFormat != 0 {
+			version += fmt.Sprintf(" (reads format %d)", n.NewestFormat)
+		}
+		if nodes[version] == nil {
+			versions = append(versions, version)
+		}
+		nodes[version] = append(nodes[version], n.ID)
+	}
+	if len(versions) > 1 {
+		for i, version := range versions {
+			versions[i] += " on node " + cli.NodeList(nodes[version])
+		}
+	}
+	text := "\nversion: " + strings.Join(versions, "; ") + "\n"
+	if f := c.DataFormat; f != nil {
+		text += fmt.Sprintf("data format: %d in use, up to %d allowed\nrollback: %s\n", f.Used, f.Allowed, f.rollback())
+	}
+	return text
+}
+
+func (f *dataFormatJSON) rollback() string {
+	const cleanStop = ". It needs a clean stop of each node" // a WAL that runs is not ended by cluster.max-format on another node
+	var all, kept []string
+	for _, to := range f.RollbackTo {
+		if all = append(all, to.Build); to.Kept {
+			kept = append(kept, to.Build)
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return "not possible, no earlier build reads this data format"
+	case len(kept) > 0:
+		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d"+cleanStop, strings.Join(kept, " or "), f.MaxFormat)
+	}
+	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s"+cleanStop,
+		strings.Join(all, " or "), f.RollbackTo[0].Format, all[0])
+}

@@ -1,0 +1,25 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestDescribeVersions(t *testing.T) {
+	builds := []*adminv1.EarlierBuild{{Name: "b", Format: 14}, {Name: "a", Format: 8}}
+	for want, format := range map[string]*adminv1.DataFormat{
+		"version: new on node 1,3; not known (reads format 14) on node 2\n": nil,
+		"rollback: not possible": {Used: 15, MaxFormat: 14},
+		"possible to b, kept by cluster.max-format 14. It needs a clean stop": {Used: 7, MaxFormat: 14, RollbackTo: builds},
+		"possible to b or a until a newer format is used":                     {Used: 7, MaxFormat: 15, RollbackTo: builds},
+		"cluster.max-format 14 would keep it for b. It needs a clean stop":    {Used: 7, RollbackTo: builds},
+	} {
+		nodes := []*adminv1.Member{{Id: 1, Version: "new"}, {Id: 2, NewestFormat: 14}, {Id: 3, Version: "new"}}
+		j := toClusterJSON(&adminv1.Cluster{Nodes: nodes, DataFormat: format}, nil)
+		if got := describeVersions(&j); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	}
+}

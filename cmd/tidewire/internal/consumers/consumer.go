@@ -1,0 +1,326 @@
+package consumers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const consumerLong = `The cluster remembers how far a consumer has read, under its name. There are two kinds:
+  positions  sub --as NAME: each partition belongs to one reader at a time
+  queue      sub --queue NAME: each record goes to one reader, which acknowledges it
+
+A consumer begins to exist when it is used for the first time. Programs use one with
+Client.Consumer and Client.Queue.`
+
+// Command returns `tidewire consumer`.
+func Command(a *cli.App) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "consumer",
+		Aliases: []string{"consumers"},
+		Short:   "List, move and remove consumers and work queues",
+		Long:    consumerLong,
+		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
+	}
+	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerSeekCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerRmCommand(a))
+	return c
+}
+
+// consumerJSON is a consumer as --json prints it.
+type consumerJSON struct {
+	Name          string                  `json:"name" doc:"name of the consumer"`
+	Kind          string                  `json:"kind" doc:"positions or queue"`
+	Filters       []string                `json:"filters" doc:"the subjects that the consumer gets"`
+	Members       []string                `json:"members" doc:"the programs that use the consumer now"`
+	Lag           lagJSON                 `json:"lag" doc:"how far the consumer is behind"`
+	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
+	Delayed       uint64                  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key; they are not in lag"`
+	NextDue       float64                 `json:"next_due_s,omitempty" doc:"a queue: seconds until the first of these is due"`
+	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
+	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
+	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
+	Expire        float64                 `json:"expire_s,omitempty" doc:"the cluster forgets the consumer after this time without members, in seconds"`
+	Unknown       uint32                  `json:"unknown_partitions,omitempty" doc:"partitions that do not answer; the other fields do not count them"`
+	Partitions    []consumerPartitionJSON `json:"partitions,omitempty" doc:"progress in each partition; only in consumer show"`
+}
+
+type lagJSON struct {
+	Records uint64  `json:"records" doc:"unfinished records"`
+	AtMost  bool    `json:"at_most,omitempty" doc:"records is an upper limit: the nodes have not counted yet which records match the filters"`
+	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
+	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them, or since its delay ended; 0 if there is none"`
+}
+
+type consumerPartitionJSON struct {
+	Stream    string  `json:"stream" doc:"name of the stream"`
+	Partition uint32  `json:"partition" doc:"number of the partition, from 0"`
+	Position  uint64  `json:"position" doc:"all records below this offset are finished"`
+	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: finished records above the position"`
+	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
+	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that wait for another delivery, or for an earlier record with the same key"`
+	Delayed   uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
+	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
+	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
+	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
+	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and finished none of them: perhaps it hangs"`
+	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
+	Next      uint64  `json:"next_offset" doc:"offset that the next record will get"`
+	Lag       lagJSON `json:"lag" doc:"how far the consumer is behind in this partition"`
+
+	Oldest *unfinishedJSON `json:"oldest,omitempty" doc:"the oldest unfinished record, if it has failed or has waited for 10 seconds"`
+}
+
+type unfinishedJSON struct {
+	Offset    uint64 `json:"offset" doc:"offset of the record"`
+	Subject   string `json:"subject,omitempty" doc:"its subject; missing if the node has not read the record"`
+	Key       string `json:"key,omitempty" doc:"its key, with U+FFFD for bytes that are not UTF-8"`
+	Failures  uint32 `json:"failures,omitempty" doc:"a queue: how many of its deliveries have failed"`
+	LastError string `json:"last_error,omitempty" doc:"a queue: what the worker said after the last of them"`
+
+	text string
+}
+
+func unfinishedOf(r *adminv1.UnfinishedRecord) *unfinishedJSON {
+	if r == nil {
+		return nil
+	}
+	return &unfinishedJSON{r.Offset, r.Subject, string(r.Key), r.Failures, r.LastError, diagnose.DescribeRecord(r)}
+}
+
+func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
+	out := lagJSON{Records: l.GetRecords(), AtMost: l.GetAtMost(), Bytes: l.GetBytes()}
+	if l.GetOldest() != nil {
+		out.Age = max(0, now.Sub(l.Oldest.AsTime()).Truncate(time.Millisecond).Seconds())
+	}
+	return out
+}
+
+// text returns the lag as three cells.
+func (l *lagJSON) text() []string {
+	if l.Records == 0 {
+		return []string{"0", "-", "-"}
+	}
+	records := prose.Count(l.Records)
+	if l.AtMost {
+		records = "at most " + records
+	}
+	return []string{records, prose.Size(l.Bytes), prose.Duration(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
+}
+
+func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
+	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
+		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
+		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
+	if c.NextDue != nil {
+		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
+	}
+	for _, p := range c.PartitionStates {
+		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
+			InFlight: p.InFlight, Waiting: p.Waiting, Delayed: p.Delayed, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now),
+			Oldest: unfinishedOf(p.Oldest)})
+	}
+	return out
+}
+
+func consumerLsCommand(a *cli.App) *cobra.Command {
+	var names bool
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "ls",
+		Aliases: []string{"list"},
+		Short:   "List the consumers and queues, and how far they are behind",
+		Example: "  tidewire consumer ls\n  tidewire consumer ls --json | jq '.[] | select(.lag.age_s > 60) | .name'",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if names && !v.Is(cli.FormatText) {
+				return cli.Usage(c, errors.New("--names and --output exclude each other"))
+			}
+			out := []consumerJSON{}
+			var unanswered []string
+			err := cn.Consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				all, silent, err := cli.ListConsumers(ctx, s, false)
+				unanswered = silent
+				now := time.Now()
+				out = out[:0]
+				for _, one := range all {
+					out = append(out, consumerOf(one, now))
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			err = v.Print(out, func() {
+				if len(out) > 0 || len(unanswered) == 0 {
+					listConsumers(a, out, names, v.Wide())
+				}
+			})
+			if err == nil && len(unanswered) > 0 {
+				return &problem.Error{ID: explain.SomeConsumers, What: "the list may lack consumers", Err: fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered))}
+			}
+			return err
+		},
+	}
+	cn = a.Connection(c)
+	v = a.View(c, []consumerJSON{})
+	c.Flags().BoolVarP(&names, "names", "n", false, "print only the names, one on each line")
+	return c
+}
+
+func listConsumers(a *cli.App, all []consumerJSON, names, wide bool) {
+	if names {
+		for i := range all {
+			fmt.Fprintln(a.Out, all[i].Name)
+		}
+		return
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(a.Err, "there are no consumers; `tidewire sub FILTER --as NAME` makes one")
+		return
+	}
+	rows := [][]string{{"NAME", "KIND", "READS", "MEMBERS", "BEHIND", "BYTES", "AGE"}}
+	if wide {
+		rows[0] = append(rows[0], "USED BY")
+	}
+	for i := range all {
+		one := &all[i]
+		row := append([]string{one.Name, one.Kind, strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		if one.Unknown > 0 {
+			row[4] += fmt.Sprintf(" (%s not known)", prose.Plural(one.Unknown, "partition"))
+		}
+		if wide {
+			row = append(row, prose.OrDash(strings.Join(one.Members, " ")))
+		}
+		rows = append(rows, row)
+	}
+	a.Headed(rows)
+}
+
+func consumerShowCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "show NAME",
+		Aliases: []string{"info"},
+		Short:   "Show a consumer or queue, and its progress in each partition",
+		Long: `Show a consumer or queue, and its progress in each partition. All records below the
+position are finished. "Behind" counts the records that the consumer still has to process. It
+says "at most" if the nodes have not counted all of them yet.`,
+		Example: "  tidewire consumer show billing\n  tidewire consumer show billing --json | jq .lag.records",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			one, err := cn.Consumer(c.Context(), "cannot show consumer "+args[0], args[0])
+			if err != nil {
+				return err
+			}
+			if one.SettingsDiffer {
+				fmt.Fprintln(a.Err, "note: the settings are those of the first partition, and others differ; `tidewire export` shows each consumer with this name")
+			}
+			out := consumerOf(one, time.Now())
+			return v.Print(out, func() { showConsumer(a, &out) })
+		},
+	}
+	cn = a.Connection(c)
+	completeConsumers(cn, c)
+	v = a.View(c, consumerJSON{})
+	return c
+}
+
+func showConsumer(a *cli.App, one *consumerJSON) {
+	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
+	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
+	if one.Kind == "queue" {
+		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
+		gives := "never"
+		if one.MaxDeliveries > 0 {
+			gives = "after " + prose.Numbered(one.MaxDeliveries, "delivery", "deliveries")
+			if one.DeadLetter != "" {
+				gives += ", to " + one.DeadLetter
+			}
+		}
+		rows = append(rows, []string{"gives up", gives})
+	}
+	if one.Expire > 0 {
+		rows = append(rows, []string{"expires", "after " + seconds(one.Expire) + " without members"})
+	}
+	behind := "nothing"
+	if l := one.Lag.text(); one.Lag.Records > 0 {
+		behind = fmt.Sprintf("%s (about %s), the oldest %s old", prose.Plural(one.Lag.Records, "record"), l[1], l[2])
+		if one.Lag.AtMost {
+			behind = "at most " + behind
+		}
+	}
+	if one.Unknown > 0 {
+		behind += fmt.Sprintf("; %s not known", prose.Plural(one.Unknown, "partition"))
+	}
+	rows = append(rows, []string{"behind", behind})
+	if one.Delayed > 0 {
+		rows = append(rows, []string{"later", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
+	}
+	if one.Lost > 0 {
+		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
+	}
+	for i := range one.Partitions {
+		p := &one.Partitions[i]
+		if p.Oldest != nil && p.Oldest.Failures > 0 {
+			rows = append(rows, []string{"fails", fmt.Sprintf("%s/%d: %s", p.Stream, p.Partition, p.Oldest.text)})
+		}
+		if p.Full {
+			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d gives out no later records until the one at offset %d or others are finished (%s)",
+				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
+		}
+	}
+	a.Details(rows)
+	table := [][]string{{"STREAM", "PARTITION", "POSITION", "NEXT OFFSET", "BEHIND", "BYTES", "AGE", "READ BY"}}
+	if one.Kind == "queue" {
+		table[0] = append(table[0][:7], "IN FLIGHT", "WAITING")
+	}
+	for i := range one.Partitions {
+		p := &one.Partitions[i]
+		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), prose.Count(p.Position), prose.Count(p.Next)}, p.Lag.text()...)
+		if one.Kind == "queue" {
+			row = append(row, prose.Count(p.InFlight), prose.Count(p.Waiting))
+		} else {
+			owner := prose.OrDash(p.Owner)
+			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > diagnose.ShortStall {
+				owner += " (finished nothing for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
+			}
+			row = append(row, owner)
+		}
+		table = append(table, row)
+	}
+	fmt.Fprintln(a.Out)
+	a.Headed(table)
+}
+
+// completeConsumers completes the first argument of c with the names of the consumers.
+func completeConsumers(cn *cli.Connection, c *cobra.Command) {
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 || cn.Check() != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
+		defer cancel()
+		_ = cn.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
+			all, _, err := cli.ListConsumers(ctx, s, false)
+			for _, one := range all {
+				out = append(out, one.Name)
+			}
+			return err
+		})
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}

@@ -1,0 +1,90 @@
+package consumers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// removedConsumer is the result of consumer rm, as --json prints it.
+type removedConsumer struct {
+	Name string `json:"name" doc:"name of the consumer"`
+}
+
+func consumerRmCommand(a *cli.App) *cobra.Command {
+	var stream string
+	var yes cli.Answer
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "rm NAME",
+		Aliases: []string{"delete"},
+		Short:   "Remove a consumer or queue, and its positions",
+		Long: `Remove a consumer or queue, and its positions. Records stay as they are. Programs that use
+it get an error. If one uses the name again, it makes a new consumer.
+
+Without --stream, it is removed from all streams that have a consumer of this name.`,
+		Example: "  tidewire consumer rm billing\n  tidewire consumer rm billing --yes\n  tidewire consumer rm billing --stream orders-yesterday",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			failed := "consumer " + args[0] + " was not removed"
+			if c.Flags().Changed("stream") && stream == "" {
+				return cli.Usage(c, errors.New("--stream is empty"))
+			}
+			var one *adminv1.Consumer
+			err := cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				got, err := s.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: args[0], Stream: stream})
+				one = got.GetConsumer()
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			from := fromStreams(one, stream)
+			question := fmt.Sprintf("Remove consumer %s%s? %s", one.Name, from, cli.ConsumerUse(one))
+			if err := cn.ConfirmChange(c, "consumer", one.Name, question, yes); err != nil {
+				return err
+			}
+			err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				if stream != "" {
+					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream})
+					return err
+				}
+				_, err := s.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: one.Name})
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return v.Print(removedConsumer{one.Name}, func() { fmt.Fprintf(a.Out, "consumer %s is removed%s\n", one.Name, from) })
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().StringVar(&stream, "stream", "", "remove the consumer only from the stream `NAME`")
+	yes.FlagFor(c, "consumer")
+	completeConsumers(cn, c)
+	v = a.View(c, removedConsumer{})
+	return c
+}
+
+// fromStreams names the streams from which a consumer is removed, if the user has chosen one or there are several.
+func fromStreams(c *adminv1.Consumer, chosen string) string {
+	if chosen != "" {
+		return " from stream " + chosen
+	}
+	var names []string
+	for _, p := range c.PartitionStates {
+		names = append(names, p.Stream)
+	}
+	if names = slices.Compact(names); len(names) < 2 {
+		return ""
+	}
+	return " from the streams " + prose.SomeNames(names)
+}

@@ -1,0 +1,178 @@
+package consumers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// seekJSON is how a consumer moved in one partition, as --json prints it.
+type seekJSON struct {
+	Stream    string `json:"stream" doc:"name of the stream"`
+	Partition uint32 `json:"partition" doc:"number of the partition, from 0"`
+	From      uint64 `json:"from" doc:"the position before"`
+	To        uint64 `json:"to" doc:"the new position"`
+	Repeated  uint64 `json:"repeated" doc:"finished records that the consumer gets again"`
+	Skipped   uint64 `json:"skipped" doc:"unfinished records that the consumer does not get"`
+	AtMost    bool   `json:"at_most,omitempty" doc:"repeated and skipped are upper limits: the nodes have not counted which records match the filters"`
+}
+
+func consumerSeekCommand(a *cli.App) *cobra.Command {
+	var yes cli.Answer
+	var stream string
+	var partition uint64
+	var dryRun bool
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "seek NAME WHERE",
+		Short: "Make a consumer or queue go on at another place",
+		Long: `Make a consumer or queue go on at another place. The command first shows how many records
+this repeats or skips, and asks. Programs that use the consumer go on from there at once.
+
+If a queue moves forward, its finished records stay finished. After any other move, all
+records from the new place on come again.
+
+WHERE is one of these, as in sub --from:
+  first       the oldest record kept
+  next        what is published from now on
+  4711        that offset, in one partition: give --partition if there are several
+  10m         what was stored in the last ten minutes; 36h, 7d, 1h ago
+  2026-01-02T15:04:05Z  what was stored since then; without Z in this machine's time zone`,
+		Example: "  tidewire consumer seek billing 1h --dry-run\n  tidewire consumer seek billing first\n" +
+			"  tidewire consumer seek billing 4711 --stream orders --partition 2",
+		Args: cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			ask := &adminv1.SeekConsumerRequest{Consumer: args[0], Stream: stream, ValidateOnly: true}
+			if c.Flags().Changed("partition") {
+				if stream == "" {
+					return cli.Usage(c, errors.New("--partition needs --stream"))
+				}
+				if partition > math.MaxUint32 {
+					return cli.Usage(c, fmt.Errorf("there is no partition %d", partition))
+				}
+				ask.Partition = proto.Uint32(uint32(partition))
+			}
+			if err := seekTo(ask, args[1]); err != nil {
+				return cli.Usage(c, err)
+			}
+			failed := "consumer " + args[0] + " was not moved"
+			var moves []*adminv1.Seek
+			seek := func() error {
+				err := cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+					got, err := s.SeekConsumer(ctx, ask)
+					moves = got.GetSeeks()
+					return err
+				})
+				if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest && stream != "" {
+					p.Todo = "see what it reads with `tidewire consumer show " + args[0] + "`"
+				}
+				return err
+			}
+			if err := seek(); err != nil {
+				return err
+			}
+			if !dryRun {
+				what, changes := seekText(args[0], moves)
+				if changes {
+					fmt.Fprint(a.Err, what)
+					if err := cn.ConfirmChange(c, "consumer", args[0], "Move consumer "+args[0]+"?", yes); err != nil {
+						return err
+					}
+				}
+				ask.ValidateOnly = false
+				if err := seek(); err != nil {
+					return err
+				}
+			}
+			out := []seekJSON{}
+			for _, m := range moves {
+				out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped, m.AtMost})
+			}
+			return v.Print(out, func() {
+				if dryRun {
+					what, _ := seekText(args[0], moves)
+					fmt.Fprint(a.Out, what)
+					return
+				}
+				fmt.Fprintf(a.Out, "consumer %s goes on at %s\n", args[0], args[1])
+			})
+		},
+	}
+	cn = a.Connection(c)
+	f := c.Flags()
+	f.StringVar(&stream, "stream", "", "move the consumer only in the stream `NAME`")
+	f.Uint64Var(&partition, "partition", 0, "move it only in partition `N` of --stream")
+	f.BoolVar(&dryRun, "dry-run", false, "only say what this would repeat and skip")
+	yes.FlagFor(c, "consumer")
+	completeConsumers(cn, c)
+	v = a.View(c, []seekJSON{})
+	return c
+}
+
+// seekTo sets where the consumer goes on.
+func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
+	at, err := cli.ParseFrom(where, time.Now())
+	if err != nil {
+		return errors.New(strings.NewReplacer("--from", "WHERE", "first, last, next", "first, next").Replace(err.Error()))
+	}
+	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
+	case number == nil:
+		r.To = &adminv1.SeekConsumerRequest_Offset{Offset: offset}
+	case at.Word == "first":
+		r.To = &adminv1.SeekConsumerRequest_First{First: true}
+	case at.Word == "next":
+		r.To = &adminv1.SeekConsumerRequest_Next{Next: true}
+	case at.Word == "last":
+		return errors.New("a consumer does not go on at last: give first, next, an offset or a time")
+	default:
+		r.To = &adminv1.SeekConsumerRequest_Time{Time: timestamppb.New(at.Since)}
+	}
+	return nil
+}
+
+// seekText says what moving a consumer repeats and skips. changes is false if that is nothing.
+func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
+	var repeated, skipped uint64
+	var parts []string
+	about := ""
+	for _, m := range moves {
+		repeated += m.Repeated
+		skipped += m.Skipped
+		if m.AtMost {
+			about = "at most "
+		}
+		if m.Repeated+m.Skipped > 0 {
+			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n", m.Stream, m.Partition, prose.Count(m.From), prose.Count(m.To)))
+		}
+	}
+	if len(parts) == 0 {
+		return fmt.Sprintf("consumer %s repeats and skips nothing\n", name), false
+	}
+	var what []string
+	if repeated > 0 {
+		what = append(what, "repeats "+about+prose.Plural(repeated, "record"))
+	}
+	if skipped > 0 {
+		what = append(what, "skips "+about+prose.Plural(skipped, "record"))
+	}
+	text = fmt.Sprintf("consumer %s %s\n", name, strings.Join(what, " and "))
+	if more := len(parts) - cli.MostParts; more > 0 {
+		parts = append(parts[:cli.MostParts], fmt.Sprintf("  and %s more\n", prose.Plural(more, "partition")))
+	}
+	return text + strings.Join(parts, ""), true
+}

@@ -1,0 +1,95 @@
+package copies
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/backup"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// backupQuotas returns the quotas for a backup.
+func backupQuotas(ctx context.Context, cn *cli.Connection) (out []backup.Quota, err error) {
+	var all []auth.Quota
+	err = cn.Quotas(ctx, "the quotas cannot be read", func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
+		all, err = cli.ListQuotas(ctx, s)
+		return err
+	})
+	for _, q := range all {
+		limits, _ := json.Marshal(q.Limits) // numbers always encode
+		out = append(out, backup.Quota{Who: q.Who, Limits: limits})
+	}
+	return out, err
+}
+
+// addQuotas restores the quotas of the names that have none.
+func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, note func(string, ...any)) error {
+	for _, saved := range quotas {
+		q := auth.Quota{Who: saved.Who}
+		if err := json.Unmarshal(saved.Limits, &q.Limits); err != nil {
+			note("the quota of %s is not restored: %v", q.Who, err)
+			continue
+		}
+		err := cn.Quotas(ctx, "the streams are restored, but not all quotas, and no access rules", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
+			got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
+			switch {
+			case status.Code(err) == codes.Unimplemented:
+				note("the quota of %s is not restored: the node has an older version, without quotas", q.Who)
+				return nil
+			case err != nil || cli.QuotaOf(got.Quotas, q.Who) != nil:
+				return err
+			}
+			return cli.PutQuota(ctx, s, q)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// backupRevocations returns the revocations, if the user may see them. A node of an older version has none.
+func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Revocation, err error) {
+	err = cn.Access(ctx, "the revocations cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+		got, err := s.ListRevocations(ctx, &adminv1.ListRevocationsRequest{})
+		if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unimplemented {
+			return nil
+		}
+		for _, r := range got.GetRevocations() {
+			out = append(out, backup.Revocation{Key: r.KeyId, Role: r.Role, Who: r.Who})
+		}
+		return err
+	})
+	return out, err
+}
+
+// addRevocations revokes the keys of a backup. If the node cannot revoke any, that is only a note.
+func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revocation, note func(string, ...any)) error {
+	for _, r := range all {
+		var unable error
+		what := "the streams are restored, but no access rules, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
+		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
+			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
+			if status.Code(err) == codes.Unimplemented || status.Convert(err).Message() == admin.ErrNoCertificates.Error() {
+				unable, err = err, nil
+			}
+			return err
+		})
+		if unable != nil {
+			note("the revoked certificates are valid in this cluster: %s", status.Convert(unable).Message())
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,559 @@
+package copies
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/backup"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// restoredJSON is the result of backup restore.
+type restoredJSON struct {
+	ID      string               `json:"id" doc:"name of the backup"`
+	Streams []restoredStreamJSON `json:"streams" doc:"the restored streams"`
+	Seconds float64              `json:"seconds" doc:"how long it took"`
+	Notes   []string             `json:"notes,omitempty" doc:"what you should know, such as records that retention will delete"`
+}
+
+type restoredStreamJSON struct {
+	Name    string `json:"name" doc:"name of the new stream"`
+	From    string `json:"from" doc:"name of the stream in the backup"`
+	Records uint64 `json:"records" doc:"number of records that this command has restored"`
+
+	Consumers int `json:"consumers" doc:"number of restored consumers"`
+}
+
+// restoration is the flags of backup restore.
+type restoration struct {
+	stream, as, until     string
+	keepAll, access       bool
+	noConsumers, keepAcks bool
+	parallel              int
+	replicas              int
+	before                time.Time // until
+}
+
+func backupRestoreCommand(a *cli.App) *cobra.Command {
+	var f restoration
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "restore STORE [BACKUP]",
+		Short: "Restore streams from a backup, by default the newest",
+		Long: `Restore streams from a backup into a running cluster. Offsets, times, keys, headers and order
+are those of the backup, so positions that programs have saved stay right. Consumer groups,
+queues and NATS consumers continue where they were when the backup began.
+
+With --until, they get the acks of the last backup before that time, or none: a job that was
+acked later must run again, because its results are left out. --keep-acks keeps such acks.
+
+A stream is never restored into one that exists. With --as, it gets another name beside the
+old one, and the subjects of its records change with it: a record of orders.new is in
+orders-yesterday.new.
+
+Producers and consumers wait until all streams are restored. If the command is
+interrupted, run it again: it continues. Or finish one stream with --stream, or remove it
+with tidewire stream rm.
+
+Records that were erased from the cluster after the backup are back after a restore.`,
+		Example: "  tidewire backup restore /var/backups/tidewire\n" +
+			"  tidewire backup restore /var/backups/tidewire --stream orders --as orders-yesterday\n" +
+			"  tidewire backup restore /var/backups/tidewire --stream orders --until 2026-12-24T10:00:00Z",
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := f.check(a); err != nil {
+				return cli.Usage(c, err)
+			}
+			out, err := restore(cn, c, args[0], strings.Join(args[1:], ""), &f)
+			if err != nil {
+				return backupProblem("not all was restored", err)
+			}
+			return v.Print(out, func() {
+				for _, st := range out.Streams {
+					name := "stream " + st.Name
+					if st.From != st.Name {
+						name += " (" + st.From + " in the backup)"
+					}
+					fmt.Fprintf(a.Out, "restored %s: %s\n", name, prose.Plural(st.Records, "record")+withConsumers(st.Consumers))
+				}
+				fmt.Fprintf(a.Out, "backup %s is restored; took %s\n", out.ID, prose.Span(time.Duration(out.Seconds*float64(time.Second))))
+			})
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().StringVar(&f.stream, "stream", "", "restore only the stream with this `NAME`")
+	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
+	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
+	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
+	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; consumers then start as new")
+	c.Flags().BoolVar(&f.keepAcks, "keep-acks", false, "with --until, keep the later acks of the restored records")
+	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules, quotas and revocations that the cluster lacks")
+	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
+	c.Flags().IntVar(&f.parallel, "parallel", 4, "restore `N` partitions at a time; each needs about 100 MB of memory")
+	a.ProgressFlags(c)
+	v = a.View(c, restoredJSON{})
+	return c
+}
+
+func (f *restoration) check(a *cli.App) error {
+	switch {
+	case f.as != "" && f.stream == "":
+		return errors.New("--as needs --stream: only one stream can get another name at a time")
+	case f.parallel < 1 || f.parallel > 64:
+		return errors.New("--parallel must be 1 to 64")
+	case f.replicas < 0 || f.replicas > 255:
+		return fmt.Errorf("--replicas %d is not 1 to 255", f.replicas)
+	case f.keepAcks && (f.until == "" || f.noConsumers):
+		return errors.New("--keep-acks needs --until, and does not go with --no-consumers")
+	case f.until == "":
+		return nil
+	}
+	at, err := cli.ParseFrom(f.until, time.Now())
+	if err != nil || at.Word != "" {
+		return fmt.Errorf("--until %q is not a time: write 2026-12-24T10:00:00Z, or how long ago (2h)", f.until)
+	}
+	if !at.Local.IsZero() && a.Terminal {
+		fmt.Fprintf(a.Err, "until %s, in this machine's time zone; for UTC, end the time with Z\n", at.Local.Format(time.RFC3339))
+	}
+	f.before = at.Since
+	return nil
+}
+
+func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restoration) (out restoredJSON, err error) {
+	a, began := cn.App, time.Now()
+	ctx, stop := cli.Interruptible(c.Context())
+	defer stop()
+	store, err := openStore(c, address)
+	if err != nil {
+		return out, err
+	}
+	m, err := load(ctx, store, id)
+	if err != nil {
+		return out, err
+	}
+	streams := m.Streams
+	if f.stream != "" {
+		st := m.Stream(f.stream)
+		if st == nil {
+			return out, &problem.Error{ID: explain.UnknownBackup, What: "nothing was restored", Err: fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
+				Todo: "`tidewire backup show` lists the streams of a backup"}
+		}
+		streams = []backup.Stream{*st}
+	}
+	tell := noter(a, &out.Notes)
+	note := func(format string, args ...any) { tell(fmt.Sprintf(format, args...)) }
+	if f.before.After(m.Began) {
+		note("backup %s ends at %s, before --until", m.ID, m.Began.Format(time.RFC3339))
+	}
+	cl, err := cn.Connect(ctx)
+	if err != nil {
+		return out, err
+	}
+	defer cl.Close()
+	out.ID = m.ID
+	t := &restoreTarget{cn: cn, client: cl}
+	defer t.close()
+	if err := t.free(ctx, streams, f.as); err != nil {
+		return out, err
+	}
+	plans, err := f.planConsumers(ctx, store, m, streams, note)
+	if err != nil {
+		return out, err
+	}
+	noteLosses(streams, tell)
+	var done backup.Progress
+	total := int64(0)
+	for i := range streams {
+		total += int64(streams[i].Records())
+	}
+	bar := a.Progress("restoring", total, func() (int64, string) {
+		return done.Done.Load(), prose.Count(done.Done.Load()) + " of " + prose.Plural(total, "record")
+	})
+	defer func() { bar.Stop() }()
+	sealed := make(map[string]bool)
+	for i := range streams {
+		st := &streams[i]
+		into, err := t.create(ctx, m, st, f, plans[i].complete, note)
+		if err != nil {
+			return out, err
+		}
+		sealed[into.Name] = into.Sealed
+		addCopies(ctx, cn, "backup", store.String(), tell, into.Id)
+		r := backup.Restoration{Manifest: m, Stream: st, Target: t, ID: into.Id, Name: into.Name, Until: f.before, Parallel: f.parallel, Progress: &done}
+		if f.as != "" {
+			to := renaming(st, f.as)
+			r.Rename = func(s []byte) string { return to.Subject(string(s)) }
+			if m.Cluster == cn.Cluster && into.Id != st.ID {
+				addCopies(ctx, cn, "restored stream", f.as, tell, st.ID)
+			}
+		}
+		records, err := r.Restore(ctx, store)
+		if err == nil {
+			err = t.restoreLosses(ctx, into, st, note)
+		}
+		if err != nil {
+			return out, t.incomplete(into.Name, err, len(streams) > 1)
+		}
+		if err := t.restoreConsumers(ctx, into, plans[i], f.parallel, note); err != nil {
+			return out, err
+		}
+		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records, len(plans[i].names)})
+	}
+	// The streams open only when all are complete, because an open stream would keep the same command from continuing. For the same reason,
+	// Ctrl-C does not end this loop.
+	for _, st := range out.Streams {
+		if err := t.finish(context.WithoutCancel(ctx), st.Name, sealed[st.Name]); err != nil {
+			return out, t.incomplete(st.Name, err, len(streams) > 1)
+		}
+	}
+	if f.access { // the rules come last, so that no client gets its rights with a revoked certificate, or without its limits
+		if err := addRevocations(ctx, cn, m.Revocations, note); err != nil {
+			return out, err
+		}
+		if err := addQuotas(ctx, cn, m.Quotas, note); err != nil {
+			return out, err
+		}
+		if err := addRules(ctx, cn, m.Rules); err != nil {
+			return out, err
+		}
+	}
+	out.Seconds = time.Since(began).Seconds()
+	return out, nil
+}
+
+func addRules(ctx context.Context, cn *cli.Connection, rules []backup.Rule) error {
+	for _, r := range rules {
+		err := cn.Access(ctx, "the streams are restored, but not all access rules", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+			_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role}})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreTarget is the cluster that gets the records (backup.Target).
+type restoreTarget struct {
+	cn      *cli.Connection
+	client  *client.Client
+	resumed map[string]bool // the streams that an interrupted command has created; free sets it
+
+	mu         sync.Mutex
+	addresses  []string // of the admin API
+	advertised []string // by the nodes; after a failure, those that answer join addresses
+	conn       *grpc.ClientConn
+	at         int // in addresses, that of conn
+}
+
+// free returns an error if a stream is in the way. A stream that is being restored is not.
+func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as string) error {
+	var taken []string
+	err := t.cn.Admin(ctx, "nothing was restored", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		taken, t.resumed = nil, make(map[string]bool)
+		for i := range streams {
+			name := streams[i].Name
+			if as != "" {
+				name = as
+			}
+			switch got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name}); {
+			case status.Code(err) == codes.NotFound:
+			case err != nil:
+				return err
+			case !got.Stream.Restoring || got.Stream.Mirror != nil:
+				taken = append(taken, name)
+			default:
+				t.resumed[name] = true
+			}
+		}
+		return nil
+	})
+	if err != nil || len(taken) == 0 {
+		return err
+	}
+	names := strings.Join(taken, ", ")
+	if len(taken) > 5 {
+		names = fmt.Sprintf("%s and %d more", strings.Join(taken[:4], ", "), len(taken)-4)
+	}
+	return &problem.Error{ID: explain.RestoreOver, What: "nothing was restored", Err: fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
+		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
+}
+
+// withoutInterest returns the settings of a NATS stream with retention by limits in the place of interest. Otherwise the restored stream would
+// remove the records of the consumers that it lacks.
+func withoutInterest(settings string) (_ string, changed bool) {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal([]byte(settings), &fields) != nil || string(fields["retention"]) != `"interest"` {
+		return settings, false
+	}
+	fields["retention"] = json.RawMessage(`"limits"`)
+	b, _ := json.Marshal(fields) // it was decoded from JSON
+	return string(b), true
+}
+
+// create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
+func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoration, allConsumers bool,
+	note func(string, ...any)) (*adminv1.Stream, error) {
+	want := &adminv1.Stream{}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
+		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
+	}
+	sealed := want.Sealed
+	want.RestoreLineage = m.Lineage(st) + " " + m.ID
+	want.Partitions, want.Restoring, want.Sealed, want.Mirror = uint32(len(st.Partitions)), true, false, nil
+	if f.as != "" {
+		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
+		for _, s := range st.Former {
+			want.FormerSubjects = append(want.FormerSubjects, renaming(st, f.as).Subject(s))
+		}
+		for _, s := range st.Subjects {
+			want.Subjects = append(want.Subjects, renaming(st, f.as).Subject(s))
+		}
+	}
+	if f.replicas > 0 {
+		want.Replicas = uint32(f.replicas)
+	}
+	if f.keepAll {
+		want.Retention = nil
+	}
+	if settings, changed := withoutInterest(want.NatsSettings); changed && !allConsumers {
+		want.NatsSettings = settings
+		note("stream %s keeps its records by limits now, because it may lack consumers: create them, and then update its retention to interest", want.Name)
+	}
+	var out *adminv1.Stream
+	what := "stream " + want.Name + " was not restored"
+	err := t.cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: want.Name})
+		if err == nil {
+			out = got.Stream
+			return nil
+		}
+		made, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
+		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 && f.replicas == 0 { // there may be fewer nodes than there were
+			asked := want.Replicas
+			want.Replicas = 0
+			if made, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want}); err == nil {
+				note("stream %s had %d replicas, and has %d now: the cluster has fewer nodes", want.Name, asked, made.Stream.Replicas)
+			}
+			want.Replicas = asked
+		}
+		out = made.GetStream()
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !out.Restoring || out.Mirror != nil || int(out.Partitions) != len(st.Partitions) {
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
+	}
+	if lineage, id, known := strings.Cut(out.RestoreLineage, " "); known && lineage != m.Lineage(st) {
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
+			Err:  fmt.Errorf("an interrupted restore has filled it from backup %q, whose records differ from those of %s", id, m.ID),
+			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + want.Name + " --purge`"}
+	}
+	if _, interest := withoutInterest(out.NatsSettings); interest && !allConsumers {
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
+			Err:  errors.New("an interrupted restore has created it with interest retention, so it would lose its records without its consumers"),
+			Todo: "remove it with `tidewire stream rm " + want.Name + " --purge`, and run the same command again"}
+	}
+	t.warn(st, out, note)
+	out.Sealed = sealed
+	return out, nil
+}
+
+func renaming(st *backup.Stream, as string) saved.Renaming {
+	return saved.Renaming{From: st.Name, To: as, Subjects: slices.Concat(st.Subjects, st.Former)}
+}
+
+// warn says which records retention will delete as soon as the stream is restored.
+func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
+	age := out.Retention.GetMaxAge().AsDuration()
+	if age == 0 {
+		return
+	}
+	old := uint64(0)
+	for _, p := range st.Partitions {
+		for _, c := range p.Chunks {
+			if time.Since(time.UnixMilli(int64(c.LastTime))) > age {
+				old += c.Records
+			}
+		}
+	}
+	if old > 0 {
+		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: with --keep-all, they stay", out.Name, prose.Duration(age), prose.Plural(old, "record"))
+	}
+}
+
+// finish ends the restoration of a stream: clients can publish to it now, unless finish seals it.
+func (t *restoreTarget) finish(ctx context.Context, name string, seal bool) error {
+	mask := &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}
+	if seal {
+		mask.Paths = append(mask.Paths, "sealed")
+	}
+	return t.cn.Admin(ctx, "stream "+name+" is restored, but still closed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: name, Sealed: seal}, UpdateMask: mask})
+		return err
+	})
+}
+
+// incomplete says what to do about a stream that was not restored completely. several means that the command restores other streams too.
+func (t *restoreTarget) incomplete(name string, err error, several bool) error {
+	p, ok := errors.AsType[*problem.Error](backupProblem("stream "+name+" was not restored completely", err))
+	if !ok {
+		return err
+	}
+	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + name + " --purge`"
+	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
+		again = "remove the incomplete stream with `tidewire stream rm " + name + " --purge`, and restore another backup"
+	}
+	if several {
+		again += ". To finish one of the other streams alone, add --stream NAME"
+	}
+	q := *p
+	q.Todo = again
+	return &q
+}
+
+const (
+	// restorePatience is how long the cluster may refuse records before the command gives up.
+	restorePatience = time.Minute
+	restoreTimeout  = 30 * time.Second
+)
+
+// Restore implements backup.Target.
+func (t *restoreTarget) Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error) {
+	request := &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start}
+	var got *adminv1.RestoreRecordsResponse
+	err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		err = cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", partition), err)
+	}
+	return got.GetEndOffset(), err
+}
+
+// patiently makes a request, and repeats it at other nodes while it may succeed later.
+func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context, *grpc.ClientConn) error) error {
+	for began, attempt := time.Now(), 0; ; attempt++ {
+		conn, err := t.connection(ctx)
+		if err != nil {
+			return err
+		}
+		asked := time.Now()
+		err = ask(ctx, conn)
+		if status.Code(err) == codes.Unavailable && time.Since(asked) > silentNode { // the request was on its way over a narrow link
+			began = time.Now()
+		}
+		if err != nil && ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err == nil || !mayRepeat(err) || time.Since(began) > restorePatience {
+			return err
+		}
+		if c := status.Code(err); c == codes.Unavailable || c == codes.DeadlineExceeded {
+			t.next(conn)
+		}
+		select {
+		case <-time.After(min(time.Duration(attempt+1)*50*time.Millisecond, time.Second)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// mayRepeat reports whether the same request may succeed later.
+func mayRepeat(err error) bool {
+	st, _ := status.FromError(err)
+	return st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded ||
+		slices.ContainsFunc(st.Details(), func(d any) bool { _, retry := d.(*errdetails.RetryInfo); return retry })
+}
+
+// connection returns the connection to the admin API of one of the nodes.
+func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.addresses) == 0 {
+		for _, address := range t.cn.Candidates() {
+			asking, cancel := context.WithTimeout(ctx, t.cn.Timeout/4) // the node may be silent
+			if other := t.cn.Proof.AdminAddress(asking, address); other != "" {
+				address = other
+			}
+			cancel()
+			t.addresses = append(t.addresses, address)
+		}
+		_ = t.cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do
+			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+			for _, n := range got.GetCluster().GetNodes() {
+				t.advertised = cli.Union(t.advertised, cli.AddressesOf(n))
+			}
+			return err
+		})
+	}
+	if t.conn == nil {
+		if t.at > 0 && t.at%len(t.addresses) == 0 { // each address has failed
+			t.at = len(t.addresses)
+			t.addresses = cli.Union(t.addresses, t.cn.Answering(ctx, t.advertised))
+		}
+		address := t.addresses[t.at%len(t.addresses)]
+		t.conn, err = t.cn.Proof.DialAdmin(address, copyOptions(address, t.cn.Cluster, max(t.cn.Timeout, restoreTimeout))...)
+	}
+	return t.conn, err
+}
+
+// next has the next request go to another node, if conn is still in use.
+func (t *restoreTarget) next(conn *grpc.ClientConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn == conn {
+		t.conn = nil
+		t.at++
+		time.AfterFunc(restoreTimeout, func() { _ = conn.Close() }) // other partitions may be using it
+	}
+}
+
+func (t *restoreTarget) close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn != nil {
+		_ = t.conn.Close()
+	}
+}
+
+// Last implements backup.Target.
+func (t *restoreTarget) Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error) {
+	ctx, cancel := link.WithStallTimeout(ctx, max(t.cn.Timeout, restoreTimeout), context.DeadlineExceeded)
+	defer cancel()
+	got, err := t.client.FetchRuns(ctx, stream, uint32(partition), end-1)
+	if errors.Is(err, client.ErrDataLoss) { // the partition ends with a gap
+		return nil, nil
+	}
+	if err != nil || len(got.Runs) == 0 {
+		return nil, err
+	}
+	return &got.Runs[0], nil
+}

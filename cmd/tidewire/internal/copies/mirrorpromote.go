@@ -1,0 +1,140 @@
+package copies
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/nats-io/nats.go"
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/mirror"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// promotedJSON is the result of mirror promote.
+type promotedJSON struct {
+	Stream  string   `json:"stream" doc:"name of the stream"`
+	Source  string   `json:"source" doc:"where the mirror has copied it from"`
+	Missing *uint64  `json:"missing_records,omitempty" doc:"the source has at most so many records after the last one of the target; absent if that is not known"`
+	Unknown string   `json:"unknown,omitempty" doc:"why it is not known how many records are missing"`
+	Sealed  bool     `json:"sealed,omitempty" doc:"the stream is sealed, as its source is"`
+	Notes   []string `json:"notes,omitempty" doc:"what else differs from the source, such as consumers that were not copied"`
+}
+
+func mirrorPromoteCommand(a *cli.App) *cobra.Command {
+	var sides *mirrorSides
+	var yes cli.Answer
+	var v *cli.View
+	c := &cobra.Command{
+		Use:   "promote STREAM",
+		Short: "End a mirror, so that its stream takes publishes",
+		Long: `End a mirror, so that its stream takes publishes. This cannot be undone. Stop the programs that
+use the source first.
+
+With --from, the command copies the last records and positions. After the promotion it asks the
+source how many records are missing. If the source does not answer, or without --from, it
+promotes what the target has, and says that it does not know. A mirror that still runs ends
+by itself.
+
+The exit code is 0 if the stream is promoted. A script can read the field missing_records.`,
+		Example: "  tidewire mirror promote ORDERS --from nats://old:4222 --to-nats 127.0.0.1:4222\n" +
+			"  tidewire mirror promote orders --to standby --yes   # the source is lost",
+		Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			defer sides.close()
+			out, err := sides.promote(c, args[0], yes)
+			if err != nil {
+				return err
+			}
+			return v.Print(out, func() {
+				state := "takes publishes"
+				if out.Sealed {
+					state = "is sealed, as its source is"
+				}
+				fmt.Fprintf(a.Out, "stream %s is no longer a mirror of %s, and %s\n", out.Stream, out.Source, state)
+				switch {
+				case out.Missing == nil:
+					fmt.Fprintf(a.Out, "it is not known how many records are missing: %s\n", out.Unknown)
+				case *out.Missing == 0:
+					fmt.Fprintln(a.Out, "no record is missing")
+				default:
+					fmt.Fprintf(a.Out, "missing: up to %s that the source has after the last one here\n", prose.Plural(*out.Missing, "record"))
+				}
+			})
+		},
+	}
+	sides = newMirrorSides(a, c)
+	yes.Flag(c)
+	sides.target.CompleteStreams(c)
+	v = a.View(c, promotedJSON{})
+	return c
+}
+
+func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (out promotedJSON, err error) {
+	ctx, failed := c.Context(), "stream "+stream+" was not promoted"
+	note := func(text string) {
+		out.Notes = append(out.Notes, text)
+		fmt.Fprintln(s.target.App.Err, "note: "+text)
+	}
+	m, err := s.openTarget(c, ctx, stream, note)
+	if err != nil {
+		return out, err
+	}
+	if out.Source, err = m.Find(ctx); err != nil {
+		return out, &problem.Error{ID: mirrorID(err), What: failed, Err: err, Todo: "check --to; `tidewire stream show` says whether a stream is a mirror"}
+	}
+	var unconnected error
+	if s.from != "" {
+		_, unconnected = s.openSource(ctx, m)
+		if p, ok := errors.AsType[*problem.Error](unconnected); ok && !isDown(p.Err) { // the source may have more, and the user can still get it
+			return out, unconnected
+		}
+	}
+	catchUp := func() error {
+		unreached, err := m.CatchUp(ctx)
+		if err != nil {
+			first := "correct that"
+			if errors.Is(err, mirror.ErrDropped) {
+				first = "give the stream more room at the source, delete it at the target and mirror it again"
+			}
+			return &problem.Error{ID: mirrorID(err), What: failed, Err: errors.New(err.Error()), Todo: first + ", or leave out --from to promote what the target has"}
+		}
+		if why := cmp.Or(unconnected, unreached); why != nil && out.Unknown == "" {
+			out.Unknown = why.Error()
+			note("the last records and positions were not copied: " + out.Unknown)
+		}
+		return nil
+	}
+	if err := catchUp(); err != nil {
+		return out, err
+	}
+	if err := s.target.Confirm(c, stream, fmt.Sprintf("Promote stream %s? It will get no more records from %s.", stream, out.Source), yes); err != nil {
+		return out, err
+	}
+	if yes == "" && out.Unknown == "" { // the answer may have taken long
+		if err := catchUp(); err != nil {
+			return out, err
+		}
+	}
+	p, err := m.Promote(ctx)
+	if err != nil {
+		return out, mirrorProblem(failed, err)
+	}
+	if out.Stream, out.Sealed = stream, p.Sealed; p.Unknown == nil {
+		out.Missing, out.Unknown = &p.Missing, ""
+	} else {
+		out.Unknown = cmp.Or(out.Unknown, p.Unknown.Error())
+	}
+	return out, nil
+}
+
+// isDown reports whether a connection has failed because nothing answers, and not because of an address or credentials that are wrong.
+func isDown(err error) bool {
+	op, isNetwork := errors.AsType[*net.OpError](err)
+	return isNetwork && (op.Op == "dial" || op.Timeout()) || errors.Is(err, nats.ErrNoServers) || errors.Is(err, context.DeadlineExceeded)
+}

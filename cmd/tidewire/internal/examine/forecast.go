@@ -1,0 +1,128 @@
+package examine
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const forecastLong = `Show when a partition loses its majority because disks fill, which consumer loses records
+first, and whether the peak of the next day fits. If a disk fills, show the smallest changes
+that prevent it.
+
+Five minutes after its start, a node forecasts from the present rate. It changes to what it
+has learned from up to eight weeks while that has the better record. BASIS says which it is.
+
+A range holds with a probability of about 80%. PROVEN is the highest rate that the node has
+stored without trouble; it may be able to store more. ERROR is the mean error of the node's
+forecasts of the last two weeks.
+
+--if changes nothing. It shows what would happen, and may be given several times:
+  lose-node=3        node 3 is lost; its replicas are copied to spare nodes
+  add-nodes=1        a node like the smallest is added; the replicas are spread again
+  traffic=2x         all streams get twice their traffic
+  keep=orders:2x     stream orders keeps its records twice as long
+  keep=orders:7d     stream orders keeps its records for 7 days
+  add-disk=2:50GiB   the disk of node 2 has 50 GiB more`
+
+const forecastExample = `  tidewire forecast
+  tidewire forecast --if lose-node=3
+  tidewire forecast --if traffic=2x --if keep=orders:12h
+  tidewire forecast -o json | jq '.[] | select(.disk.full != null) | .node'`
+
+// ForecastCommand returns `tidewire forecast`.
+func ForecastCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	var ifs []string
+	c := &cobra.Command{
+		Use: "forecast", Short: "Show when disks are full and whether consumers catch up", Long: forecastLong, Args: cobra.NoArgs, Example: forecastExample,
+		RunE: func(c *cobra.Command, _ []string) error {
+			request := new(adminv1.GetClusterForecastRequest)
+			for _, text := range ifs {
+				one, err := parseIf(text)
+				if err != nil {
+					return cli.Usage(c, err)
+				}
+				request.Assumptions = append(request.Assumptions, one)
+			}
+			var out *adminv1.GetClusterForecastResponse
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "there is no forecast", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				switch out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request); {
+				case status.Code(err) == codes.InvalidArgument:
+					return cli.Usage(c, errors.New("--if: "+strings.TrimPrefix(status.Convert(err).Message(), "assumptions: ")))
+				case status.Code(err) == codes.Unimplemented && len(ifs) > 0:
+					return &problem.Error{ID: explain.NoAdminService, What: "there is no forecast", Err: errors.New("the node runs an older version, which does not know --if"),
+						Todo: "upgrade the node, or ask another one with --server"}
+				case status.Code(err) == codes.Unimplemented:
+					out, err = nodeForecasts(ctx, cn, conn)
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return v.Print(toForecastJSON(out), func() { showForecast(a, out, request.Assumptions, time.Now()) })
+		},
+	}
+	c.Flags().StringArrayVar(&ifs, "if", nil, "show what would happen after this `CHANGE`, such as traffic=2x; may be repeated")
+	cn = a.Connection(c)
+	v = a.View(c, []forecastJSON{})
+	completeIf(cn, c)
+	return c
+}
+
+// aWeek is how far a forecast looks ahead, unless it says something else.
+const aWeek = 7 * 24 * time.Hour
+
+// nodeForecasts asks each node of the cluster that answers. conn leads to one of them, which is too old to answer for the cluster. The
+// result has no Time, and nothing about the cluster.
+func nodeForecasts(ctx context.Context, cn *cli.Connection, conn *grpc.ClientConn) (*adminv1.GetClusterForecastResponse, error) {
+	got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+	if err != nil && status.Code(err) != codes.FailedPrecondition {
+		return nil, err
+	}
+	out := &adminv1.GetClusterForecastResponse{Horizon: durationpb.New(aWeek)}
+	add := func(f *adminv1.Forecast) {
+		out.Nodes = append(out.Nodes, &adminv1.NodeOutlook{Forecast: f, Unknown: f.GetDisk() == nil})
+	}
+	ask := func(ctx context.Context, conn *grpc.ClientConn) error {
+		r, err := adminv1.NewNodeServiceClient(conn).GetForecast(ctx, &adminv1.GetForecastRequest{})
+		if err == nil {
+			add(r.Forecast)
+		}
+		return err
+	}
+	nodes := got.GetCluster().GetNodes()
+	if len(nodes) < 2 {
+		return out, ask(ctx, conn)
+	}
+	for _, n := range nodes {
+		why := "the node is down"
+		if n.Reachable {
+			each, cancel := context.WithTimeout(ctx, cn.Timeout/time.Duration(len(nodes)))
+			err := cn.AskAdminAt(each, []string{n.Address}, ask)
+			cancel()
+			if err == nil {
+				continue
+			}
+			if why = "no answer: " + cli.Reason(err); status.Code(err) == codes.Unimplemented {
+				why = "the node runs an older version"
+			}
+		}
+		add(&adminv1.Forecast{Node: n.Id, Stored: &adminv1.RateForecast{Reason: why}})
+	}
+	return out, nil
+}

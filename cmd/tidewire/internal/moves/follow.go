@@ -1,0 +1,97 @@
+package moves
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Change is a change that the cluster carries out by itself while a command waits.
+type Change struct {
+	Verb  string                    // what the cluster does, for the progress
+	Moves *adminv1.ListMovesRequest // the moves that belong to the change
+	Done  func(now *adminv1.Cluster, left *WorkJSON) bool
+	Again string // the command that shows the progress again
+	Stop  string // the command that stops the change; may be empty
+}
+
+const (
+	followAgain    = 300 * time.Millisecond // how soon the command asks again
+	followPatience = time.Minute            // how long it may get no answer
+)
+
+// GoesOn says how to watch a change after the command has ended, and how to stop it.
+func (f *Change) GoesOn() string {
+	s := fmt.Sprintf("the cluster goes on by itself; `%s` shows the progress", f.Again)
+	if f.Stop != "" {
+		s += fmt.Sprintf(", and `%s` stops it", f.Stop)
+	}
+	return s
+}
+
+// Follow shows the progress of a change until the change is complete, or until Ctrl-C. It returns the state of the cluster after the change.
+// Any node can answer, so nodes may stop and leave meanwhile.
+func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluster, error) {
+	ctx, stop := cli.Interruptible(ctx)
+	defer stop()
+	var bar *cli.Progress
+	defer func() { bar.Stop() }()
+	var at advance
+	addresses := cn.Candidates()
+	var advertised []string
+	for answered := time.Now(); ; {
+		now, moves, err := look(ctx, cn, addresses, f.Moves)
+		switch {
+		case ctx.Err() != nil:
+		case err == nil:
+			answered = time.Now()
+			for _, n := range now.Nodes {
+				advertised = cli.Union(advertised, cli.AddressesOf(n))
+			}
+			left := ToWorkJSON(moves.Left)
+			if f.Done(now, &left) {
+				return now, nil
+			}
+			at.set(now, left, moves.Moves)
+			if bar == nil {
+				bar = cn.App.Progress(f.Verb, at.total, at.look)
+			}
+		case time.Since(answered) > followPatience:
+			return nil, &problem.Error{ID: explain.NodeRequest, What: "the progress cannot be shown", Err: err, Todo: f.GoesOn()}
+		default:
+			addresses = cli.Union(addresses, cn.Answering(ctx, advertised))
+			addresses = append(addresses[1:], addresses[0]) // the first node may hang
+		}
+		select {
+		case <-time.After(followAgain):
+		case <-ctx.Done():
+			bar.Stop()
+			bar = nil
+			fmt.Fprintln(cn.App.Err, f.GoesOn())
+			return nil, problem.Silent(problem.ExitInterrupted)
+		}
+	}
+}
+
+// look asks the first node that answers for the state of the cluster and for the moves.
+func look(ctx context.Context, cn *cli.Connection, addresses []string, r *adminv1.ListMovesRequest) (now *adminv1.Cluster, moves *adminv1.ListMovesResponse, err error) {
+	ctx, cancel := cn.Request(ctx)
+	defer cancel()
+	err = cn.AskAdminAt(ctx, addresses, func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		if err != nil {
+			return err
+		}
+		now = got.Cluster
+		moves, err = ListMoves(ctx, conn, r)
+		return err
+	})
+	return now, moves, err
+}

@@ -1,0 +1,127 @@
+package moves
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// advance is how far a change of the cluster is. One goroutine sets it, and another shows it.
+type advance struct {
+	total int64 // of units, when the change was first seen
+
+	mu          sync.Mutex
+	first, left WorkJSON
+	changed     time.Time // when less was left than before
+	waits       string    // why there is no progress
+	marks       []mark    // of the last rateTime
+}
+
+// mark is how much was left at some time.
+type mark struct {
+	at    time.Time
+	bytes uint64
+}
+
+// rateTime is the time over which the rate is measured.
+const rateTime = 5 * time.Second
+
+// stillTime is how long there may be no progress before the command says why. Each step takes a moment.
+const stillTime = 1500 * time.Millisecond
+
+// units is the size of the work in one number. A replica and a leadership take some time even if there is nothing to copy.
+func (w *WorkJSON) units() int64 {
+	return int64(w.Bytes) + int64(w.Replicas+w.Partitions+w.Leaderships)<<20
+}
+
+// set takes over what is left.
+func (a *advance) set(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.Move) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	now := time.Now()
+	if a.total == 0 {
+		a.first, a.total = left, max(left.units(), 1)
+	}
+	if a.changed.IsZero() || left != a.left {
+		a.changed = now
+	}
+	a.left, a.waits = left, ""
+	for _, m := range moves {
+		if m.WaitsFor != "" {
+			a.waits = fmt.Sprintf("%s, partition %d: %s", m.Stream, m.Partition, m.WaitsFor)
+			break
+		}
+	}
+	if a.waits == "" && now.Sub(a.changed) > stillTime {
+		a.waits = whyStill(cluster, &left, moves)
+	}
+	a.marks = append(a.marks, mark{now, left.Bytes})
+	for now.Sub(a.marks[0].at) > rateTime {
+		a.marks = a.marks[1:]
+	}
+}
+
+// whyStill says what the cluster does while nothing is copied, and no move has a reason of its own.
+func whyStill(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) string {
+	var down, leaving []uint64
+	leads := false
+	for _, n := range now.GetNodes() {
+		leads = leads || n.Role == "leader"
+		if !n.Reachable {
+			down = append(down, n.Id)
+		}
+		if n.Removing {
+			leaving = append(leaving, n.Id)
+		}
+	}
+	copying := slices.ContainsFunc(moves, func(m *adminv1.Move) bool { return len(m.To) > 0 })
+	switch {
+	case !leads:
+		return "waiting for the nodes to elect a leader of the catalog"
+	case left.Replicas > 0 && len(moves) == 0 && len(down) > 0:
+		return fmt.Sprintf("waiting for a node that can take the next replica; these do not answer: %s", cli.NodeList(down))
+	case left.Replicas > 0 && len(moves) == 0:
+		return "waiting for a node that can take the next replica"
+	case copying:
+		return "waiting for the new replicas to catch up"
+	case len(moves) > 0:
+		return "removing the old replicas"
+	case left.Leaderships > 0:
+		return "waiting for other replicas that can lead"
+	case now.GetRebalancing():
+		return "waiting for the right nodes to lead"
+	case len(leaving) > 0:
+		return fmt.Sprintf("all replicas are copied; waiting for node %s to leave", cli.NodeList(leaving))
+	}
+	return ""
+}
+
+// look returns how much is done, in units and as text.
+func (a *advance) look() (done int64, text string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	of := func(first, left uint32, one string) string {
+		return fmt.Sprintf("%s of %s", prose.Count(first-min(left, first)), prose.Plural(first, one))
+	}
+	switch {
+	case a.first.Replicas > 0:
+		text = of(a.first.Replicas, a.left.Replicas, "replica") + ", " + prose.Size(a.left.Bytes) + " left"
+	case a.first.Leaderships > 0:
+		text = of(a.first.Leaderships, a.left.Leaderships, "leadership")
+	default:
+		text = of(a.first.Partitions, a.left.Partitions, "partition")
+	}
+	begin, end := a.marks[0], a.marks[len(a.marks)-1]
+	if took := end.at.Sub(begin.at).Seconds(); took > 0 && begin.bytes > end.bytes {
+		text += fmt.Sprintf(", %s/s", prose.Size(int64(float64(begin.bytes-end.bytes)/took)))
+	}
+	if a.waits != "" {
+		text += "; " + a.waits
+	}
+	return max(a.total-a.left.units(), 0), text
+}

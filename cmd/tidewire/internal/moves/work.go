@@ -1,0 +1,38 @@
+package moves
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/impact"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// WorkJSON is how much has to move, as --json prints it.
+type WorkJSON struct {
+	Partitions  uint32 `json:"partitions" doc:"partitions whose replicas have to be copied, removed or led by another node"`
+	Replicas    uint32 `json:"replicas" doc:"replicas that have to be copied to another node"`
+	Bytes       uint64 `json:"bytes" doc:"size of these replicas, without the part that is already copied"`
+	Leaderships uint32 `json:"leaderships" doc:"leaderships that drained and leaving nodes have to pass to other nodes"`
+}
+
+func ToWorkJSON(w *adminv1.Work) WorkJSON {
+	return WorkJSON{w.GetPartitions(), w.GetReplicas(), w.GetBytes(), w.GetLeaderships()}
+}
+
+// Copies is the number and the size of the replicas.
+func (w *WorkJSON) Copies() string {
+	return impact.Copies(w.Replicas, w.Bytes)
+}
+
+// ListMoves asks for the moves. Nodes of older versions have none.
+func ListMoves(ctx context.Context, conn *grpc.ClientConn, r *adminv1.ListMovesRequest) (*adminv1.ListMovesResponse, error) {
+	got, err := adminv1.NewClusterServiceClient(conn).ListMoves(ctx, r)
+	if status.Code(err) == codes.Unimplemented {
+		return &adminv1.ListMovesResponse{}, nil
+	}
+	return got, err
+}

@@ -1,0 +1,399 @@
+package records
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const kvLong = `A key-value store has the present value of each key, on as many nodes as a stream. It is a
+stream that keeps the newest records of each key, and every change is a record. So sub and
+consumers can read the changes too.
+
+Programs use a store with Client.KV.`
+
+// KVCommand returns `tidewire kv`.
+func KVCommand(a *cli.App) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "kv",
+		Short:   "Store and read values by key",
+		Long:    kvLong,
+		Example: "  tidewire kv create users\n  tidewire kv put users 4711 Ada\n  tidewire kv get users 4711\n  tidewire kv watch users",
+	}
+	c.AddCommand(kvCreateCommand(a), kvGetCommand(a), kvPutCommand(a), kvRmCommand(a), kvLsCommand(a), kvHistoryCommand(a), kvWatchCommand(a))
+	return c
+}
+
+// kvJSON is one value of a key as --json prints it.
+type kvJSON struct {
+	Key       string    `json:"key" doc:"the key"`
+	KeyBase64 string    `json:"key_base64,omitempty" doc:"the key, if it is not UTF-8; key is then empty"`
+	Revision  uint64    `json:"revision" doc:"grows with each change of the key; it is the offset of the record"`
+	Time      time.Time `json:"time" doc:"when the value was stored"`
+	Deleted   bool      `json:"deleted,omitempty" doc:"the key was deleted, and has no value"`
+	Value     string    `json:"value" doc:"the value, as encoding says"`
+	Encoding  string    `json:"encoding" doc:"utf8: value is as it was stored; base64: it is not UTF-8"`
+}
+
+func kvOf(e *client.KVEntry) kvJSON {
+	out := kvJSON{Key: e.Key, Revision: e.Revision, Time: e.Time.UTC(), Deleted: e.Deleted, Value: string(e.Value), Encoding: "utf8"}
+	if !utf8.ValidString(e.Key) {
+		out.Key, out.KeyBase64 = "", base64.StdEncoding.EncodeToString([]byte(e.Key))
+	}
+	if !utf8.Valid(e.Value) {
+		out.Value, out.Encoding = base64.StdEncoding.EncodeToString(e.Value), "base64"
+	}
+	return out
+}
+
+// valueText returns the value for a line of text.
+func valueText(e *client.KVEntry) string {
+	if e.Deleted {
+		return "(deleted)"
+	}
+	return string(e.Value)
+}
+
+// kvProblem explains an error of a request about a store. args are the store and maybe a key.
+func kvProblem(cn *cli.Connection, what string, args []string, err error) error {
+	if err == nil {
+		return nil
+	}
+	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
+	switch {
+	case errors.Is(err, client.ErrUnknownKey):
+		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
+	case errors.Is(err, client.ErrKeyChanged):
+		p.ID, p.Err = explain.KeyChanged, errors.New(strings.TrimPrefix(err.Error(), client.ErrKeyChanged.Error()+": "))
+	case errors.Is(err, client.ErrUnknownStream):
+		p.Todo = "create the store with `tidewire kv create " + store + "`"
+	case errors.Is(err, client.ErrUnsupported):
+		p.Todo = "create another store with `tidewire kv create NAME`"
+	}
+	return p
+}
+
+func kvCreateCommand(a *cli.App) *cobra.Command {
+	cfg := client.StreamConfig{}
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a key-value store",
+		Long: `Create a key-value store: a stream that keeps only the newest values of each key. For more
+settings, use tidewire stream create with --keep-latest. To delete a store, use tidewire
+stream rm. If the store exists and has the same settings, the command succeeds.`,
+		Example: "  tidewire kv create users\n  tidewire kv create prices --history 10 --partitions 4",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := cmp.Or(creds.NoTokenInStream(args[0], nil), wire.ValidStreamName(args[0])); err != nil {
+				return cli.Usage(c, err)
+			}
+			if cfg.KeepLatest < 1 || cfg.KeepLatest > wire.MaxKeepLatest {
+				return cli.Usage(c, fmt.Errorf("--history %d is not 1 to %d", cfg.KeepLatest, wire.MaxKeepLatest))
+			}
+			if cfg.Partitions < 1 {
+				return cli.Usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
+			}
+			cfg.Name = args[0]
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "store")
+				if err != nil {
+					return err
+				}
+				return v.Print(j, func() {
+					there := map[bool]string{true: "already exists: it "}[existed]
+					fmt.Fprintf(a.Out, "store %s %skeeps the newest %s of each key\n", st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
+				})
+			})
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().IntVar(&cfg.KeepLatest, "history", 1, "keep the newest `N` values of each key, at most 64")
+	c.Flags().IntVar(&cfg.Partitions, "partitions", 1, "number of partitions, for stores with many changes")
+	v = a.View(c, streamops.StreamJSON{})
+	return c
+}
+
+func kvGetCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "get NAME KEY",
+		Short:   "Print the value of a key",
+		Long:    "Print the value of a key, and a newline. If the key has no value, the exit code is 1.",
+		Example: "  tidewire kv get users 4711\n  tidewire kv get users 4711 --json | jq .revision",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
+				e, err := cl.KV(args[0]).Get(ctx, args[1])
+				if err != nil {
+					return kvProblem(cn, "key "+args[1]+" cannot be read", args, err)
+				}
+				return v.Print(kvOf(&e), func() {
+					a.ExactIfPiped()
+					fmt.Fprintf(a.Out, "%s\n", e.Value)
+				})
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	v = a.View(c, kvJSON{})
+	return c
+}
+
+// storedJSON is the result of kv put, as --json prints it.
+type storedJSON struct {
+	Key      string `json:"key" doc:"the key"`
+	Revision uint64 `json:"revision" doc:"the revision of the new value"`
+}
+
+func kvPutCommand(a *cli.App) *cobra.Command {
+	var create bool
+	var revision uint64
+	var ttl cli.Age
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "put NAME KEY VALUE | -",
+		Short: "Store the value of a key",
+		Long: `Store the value of a key, and print its revision. With - the value is all of standard input.
+
+--create and --revision store the value only if nobody else has changed the key. Otherwise
+the exit code is 1, and nothing is stored.`,
+		Example: `  tidewire kv put users 4711 Ada
+  tidewire kv put users 4711 - < ada.json
+  tidewire kv put users 4711 Ada --create
+  tidewire kv put users 4711 Grace --revision 17`,
+		Args: cobra.ExactArgs(3),
+		RunE: func(c *cobra.Command, args []string) error {
+			conditional := c.Flags().Changed("revision")
+			if create && conditional {
+				return cli.Usage(c, errors.New("--create and --revision exclude each other"))
+			}
+			value, failed := []byte(args[2]), fmt.Sprintf("key %s was not changed", args[1])
+			if args[2] == "-" {
+				var err error
+				if value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxBatch+1)); err != nil {
+					return &problem.Error{ID: explain.InputFailed, What: failed, Err: err}
+				}
+			}
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
+				kv, out := cl.KV(args[0]), storedJSON{Key: args[1]}
+				var options []client.PutOption
+				if ttl > 0 {
+					options = append(options, client.TTL(time.Duration(ttl)))
+				}
+				switch {
+				case create:
+					out.Revision, err = kv.Create(ctx, args[1], value, options...)
+				case conditional:
+					out.Revision, err = kv.Update(ctx, args[1], value, revision, options...)
+				default:
+					out.Revision, err = kv.Put(ctx, args[1], value, options...)
+				}
+				if errors.Is(err, client.ErrUnknownOutcome) {
+					failed = fmt.Sprintf("key %s may or may not have the new value", args[1])
+				}
+				if err != nil {
+					return kvProblem(cn, failed, args, err)
+				}
+				return v.Print(out, func() { fmt.Fprintf(a.Out, "revision %d\n", out.Revision) })
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	c.Flags().BoolVar(&create, "create", false, "only if the key has no value")
+	c.Flags().Uint64Var(&revision, "revision", 0, "only if the key still has revision `N`")
+	c.Flags().Var(&ttl, "ttl", "the key loses the value after that time: 90s, 36h, 7d")
+	v = a.View(c, storedJSON{})
+	return c
+}
+
+func kvRmCommand(a *cli.App) *cobra.Command {
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "rm NAME KEY",
+		Aliases: []string{"delete"},
+		Short:   "Delete the value of a key",
+		Long: `Delete the value of a key. If it has none, the exit code is 1. With kv create --history, older
+values stay in its history for a day.`,
+		Example: "  tidewire kv rm users 4711",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
+				kv := cl.KV(args[0])
+				_, err := kv.Get(ctx, args[1])
+				if err == nil {
+					err = kv.Delete(ctx, args[1])
+				}
+				return kvProblem(cn, "key "+args[1]+" was not deleted", args, err)
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	return c
+}
+
+// keyJSON is a key as kv ls --json prints it.
+type keyJSON struct {
+	Key       string `json:"key" doc:"the key"`
+	KeyBase64 string `json:"key_base64,omitempty" doc:"the key, if it is not UTF-8; key is then empty"`
+}
+
+func kvLsCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "ls NAME",
+		Aliases: []string{"keys", "list"},
+		Short:   "List the keys that have a value",
+		Long:    "List the keys that have a value, one on each line. The command reads the whole store.",
+		Example: "  tidewire kv ls users\n  tidewire kv ls users | wc -l",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			ctx, stop := cli.Interruptible(c.Context())
+			defer stop()
+			cl, err := cn.Connect(ctx)
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			keys, err := cl.KV(args[0]).Keys(ctx) // this may take longer than --timeout
+			if ctx.Err() != nil {
+				return problem.Silent(problem.ExitInterrupted)
+			}
+			if err != nil {
+				return kvProblem(cn, "the keys of "+args[0]+" cannot be read", args, err)
+			}
+			out := make([]keyJSON, len(keys))
+			for i, key := range keys {
+				e := kvOf(&client.KVEntry{Key: key})
+				out[i] = keyJSON{e.Key, e.KeyBase64}
+			}
+			return v.Print(out, func() {
+				a.ExactIfPiped()
+				for _, key := range keys {
+					fmt.Fprintln(a.Out, key)
+				}
+			})
+		},
+	}
+	cn = a.ReadingConnection(c)
+	cn.CompleteStreams(c)
+	v = a.View(c, []keyJSON{})
+	return c
+}
+
+func kvHistoryCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "history NAME KEY",
+		Short:   "Print the newest values of a key",
+		Long:    "Print the newest values of a key, the oldest first. kv create --history says how many are kept.",
+		Example: "  tidewire kv history users 4711",
+		Args:    cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
+				all, err := cl.KV(args[0]).History(ctx, args[1])
+				if err == nil && len(all) == 0 {
+					err = client.ErrUnknownKey
+				}
+				if err != nil {
+					return kvProblem(cn, "key "+args[1]+" cannot be read", args, err)
+				}
+				out, rows := []kvJSON{}, [][]string{{"REVISION", "TIME", "VALUE"}}
+				for i := range all {
+					out = append(out, kvOf(&all[i]))
+					rows = append(rows, []string{fmt.Sprint(all[i].Revision), all[i].Time.UTC().Format(cli.TimeLayout), valueText(&all[i])})
+				}
+				return v.Print(out, func() { a.Headed(rows) })
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	v = a.View(c, []kvJSON{})
+	return c
+}
+
+func kvWatchCommand(a *cli.App) *cobra.Command {
+	var changes uint64
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "watch NAME [KEY]...",
+		Short: "Print the values of all keys, and then each change",
+		Long: `Print the present value of each key, and then each change, until Ctrl-C or --count. With keys,
+print only these.`,
+		Example: "  tidewire kv watch users\n  tidewire kv watch users 4711\n  tidewire kv watch users --json | jq .key",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if c.Flags().Changed("count") && changes == 0 {
+				return cli.Usage(c, errors.New("--count 0 would print nothing"))
+			}
+			ctx, stop := cli.Interruptible(c.Context())
+			defer stop()
+			cl, err := cn.Connect(ctx)
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			a.ExactIfPiped()
+			lines := json.NewEncoder(a.Out)
+			lines.SetEscapeHTML(false)
+			defer cn.WatchLeaders(cl.Unreachable)()
+			left := changes
+			for e, err := range cl.KV(args[0]).Watch(ctx, args[1:]...) {
+				if ctx.Err() != nil {
+					break
+				}
+				if err != nil {
+					return kvProblem(cn, "watching "+args[0]+" stopped", args, err)
+				}
+				switch {
+				case v.Is(cli.FormatJSON):
+					err = lines.Encode(kvOf(&e))
+				case v.Wide():
+					_, err = fmt.Fprintf(a.Out, "%s  %d  %s  %s\n", e.Time.UTC().Format(cli.TimeLayout), e.Revision, e.Key, valueText(&e))
+				default:
+					_, err = fmt.Fprintf(a.Out, "%s  %s\n", e.Key, valueText(&e))
+				}
+				if left--; err != nil || left == 0 {
+					return nil // run reports a failed write
+				}
+			}
+			if changes > 0 {
+				return problem.Silent(problem.ExitInterrupted)
+			}
+			return nil
+		},
+	}
+	cn = a.ReadingConnection(c)
+	cn.CompleteStreams(c)
+	c.Flags().Uint64Var(&changes, "count", 0, "end after `N` lines")
+	v = a.View(c, kvJSON{}, cli.FormatText, cli.FormatWide, cli.FormatJSON)
+	return c
+}

@@ -1,0 +1,590 @@
+package records
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"reflect"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/broker/config"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const pubLong = `Publish DATA as one record. Without DATA, each line of standard input becomes a record.
+With --whole, all of standard input becomes one record.
+
+A record counts as published when a majority of its replicas have fsynced it. The command
+sends lines in order, as it reads them. Lines that arrive while a batch is in flight form
+the next batch. A record has every byte of its line, except the newline. If the input begins
+with a byte-order mark, the command stores the text in UTF-8, without the mark.
+
+A record can have up to 1 MiB, including its subject, key, headers and about 50 more bytes.
+Publishing stops at the first oversized line; earlier lines are stored. If it stops early
+for another reason, the command says which lines are stored. If you press Ctrl-C while the
+command waits for input, it stores all complete lines and ends.
+
+--from-json publishes the records that "tidewire sub --json" printed, with their subjects,
+keys, headers and times. SUBJECT, --key, --ttl and --delay replace those of the records, and
+--header adds a header. Publishing stops at a line that is not such a record; earlier lines
+are stored.
+
+With --delay, work queues deliver the records after that time. Other readers get them at once.
+
+With --id, you can repeat the command after a failure, and no record is stored twice. Use the
+same subject and key. Each partition remembers an id for two minutes or longer. Line number N
+has the id ID-N.`
+
+const pubExample = `  tidewire pub orders.new '{"id": 7}'
+  tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f
+  journalctl -f -o json | tidewire pub logs.host1 -
+  tidewire pub pictures.cat --whole < cat.png
+  tidewire pub logs.host1 - --compress < access.log
+  tidewire pub payments.new "$payment" --id payment-815
+  tidewire pub mails.remind anna --delay 10m
+  tidewire sub 'orders.>' --no-follow --json | tidewire pub --from-json --server 10.0.0.7`
+
+type pub struct {
+	*cli.Connection
+	key          string
+	headers      []string
+	batchRecords int
+	batchBytes   cli.ByteCount
+	inFlight     cli.ByteCount
+	compress     bool
+	whole        bool
+	fromJSON     bool
+	view         *cli.View
+	quiet        bool
+	id           string
+	ttl          cli.Age
+	delay        delay
+	offset       uint64 // --expect-offset
+	atOffset     bool   // it was given
+
+	subject string
+	noted   bool // note has spoken
+}
+
+// PubCommand returns `tidewire pub`.
+func PubCommand(a *cli.App) *cobra.Command {
+	v := &pub{}
+	c := &cobra.Command{
+		Use:     "pub SUBJECT [DATA | -]",
+		Short:   "Publish a record, or a record for each line of standard input",
+		Long:    pubLong,
+		Example: pubExample,
+		Args:    cobra.MaximumNArgs(2),
+		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args) },
+	}
+	v.Connection = a.Connection(c)
+	f := c.Flags()
+	f.StringVar(&v.key, "key", "", "`KEY` of the records: those of one key stay in one partition, in order")
+	f.StringArrayVar(&v.headers, "header", nil, "`NAME=VALUE` beside each record; repeatable")
+	f.IntVar(&v.batchRecords, "batch-records", 0, "most records in a batch, 1 to 65535 (default 65535)")
+	f.Var(&v.batchBytes, "batch-bytes", "most bytes in a batch, up to 1MiB (default 256KiB)")
+	f.Var(&v.inFlight, "in-flight", "most bytes without an ack; beyond that, reading waits (default 4MiB)")
+	f.StringVar(&v.id, "id", "", "`ID` of the record: the partition stores only the first one with it")
+	f.Var(&v.ttl, "ttl", "nobody gets the records after that time, and the node removes them: 90s, 36h, 7d")
+	f.Var(&v.delay, "delay", "work queues deliver the records after that time: 30s, 10m, 2d")
+	f.Uint64Var(&v.offset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
+	f.BoolVar(&v.whole, "whole", false, "publish standard input as one record, to the byte")
+	f.BoolVar(&v.fromJSON, "from-json", false, "publish the records that sub --json printed; SUBJECT may be left out")
+	f.BoolVar(&v.compress, "compress", false, "compress batches with zstd; they stay so on disk and on the way to readers")
+	a.ProgressFlags(c)
+	v.CompleteSubjects(c, true)
+	v.view = a.View(c, oneAck{})
+	v.view.OfMany = reflect.TypeFor[pubSummary]()
+	f.BoolVar(&v.quiet, "quiet", false, "print nothing but errors")
+	return c
+}
+
+func (v *pub) run(c *cobra.Command, args []string) error {
+	dash := len(args) == 2 && args[1] == "-" || v.fromJSON && len(args) == 1 && args[0] == "-"
+	fromInput := len(args) < 2 || dash
+	switch {
+	case len(args) == 0 && !v.fromJSON:
+		return cli.Usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, --from-json publishes what `tidewire sub --json` printed", c.UseLine()))
+	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
+		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
+	case v.whole && v.fromJSON:
+		return cli.Usage(c, errors.New("--whole and --from-json exclude each other"))
+	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
+		return cli.Usage(c, errors.New("--expect-offset is for one record: give DATA, or --whole"))
+	case v.whole && !fromInput:
+		return cli.Usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input, as in --whole < FILE"))
+	case v.fromJSON && !fromInput:
+		return cli.Usage(c, errors.New("DATA and --from-json exclude each other: --from-json reads standard input"))
+	case fromInput && !dash && v.App.Typed:
+		return cli.Usage(c, errors.New("there is nothing to publish: give DATA, or pipe lines in (- reads the terminal)"))
+	}
+	if dash {
+		args = args[:len(args)-1]
+	}
+	if len(args) > 0 {
+		v.subject = args[0]
+		if err := wire.ValidSubject(v.subject); err != nil {
+			return cli.Usage(c, err)
+		}
+		if v.fromJSON && v.mayNote(v.subject) {
+			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
+		}
+	}
+	v.atOffset = c.Flags().Changed("expect-offset")
+	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
+	for _, h := range v.headers {
+		name, value, ok := strings.Cut(h, "=")
+		if !ok || name == "" {
+			return cli.Usage(c, fmt.Errorf("--header %q is not NAME=VALUE", h))
+		}
+		m.Headers = append(m.Headers, client.Header{Name: name, Value: []byte(value)})
+	}
+	opts, err := v.options(c)
+	if err != nil {
+		return cli.Usage(c, err)
+	}
+	ctx, stop := cli.Interruptible(c.Context())
+	defer stop()
+	cl, err := v.Connect(ctx, opts...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if fromInput && !v.whole {
+		return v.lines(ctx, cl, m)
+	}
+	limit := valueLimit(&m, cl.Server().BatchLimit)
+	long := ""
+	if v.whole {
+		m.Value, err = v.input(ctx, limit)
+		if errors.Is(err, context.Canceled) {
+			return &problem.Error{ID: explain.NotStored, What: "interrupted before the input ended: nothing was stored", Todo: "publish it again", Code: problem.ExitInterrupted}
+		}
+		if err != nil {
+			return &problem.Error{ID: explain.InputFailed, What: "the record was not stored", Err: err, Todo: "see why the input ended, and publish it again"}
+		}
+		long = "longer"
+	} else {
+		m.Value = []byte(args[1])
+		long = prose.Plural(len(m.Value), "byte") + " long"
+		v.noteFile(args[1])
+	}
+	if len(m.Value) > limit {
+		return &problem.Error{ID: explain.Wire(3), What: "the record was not stored", Err: fmt.Errorf("it is %s, and %w", long, errTooLong(m.Subject, limit)), Todo: splitIt}
+	}
+	return v.one(ctx, cl, m)
+}
+
+// input reads all of the input, or a byte more than limit. A pipe that has nothing to say does not keep it from stopping.
+func (v *pub) input(ctx context.Context, limit int) ([]byte, error) {
+	type input struct {
+		bytes []byte
+		err   error
+	}
+	read := make(chan input, 1)
+	go func() {
+		b, err := io.ReadAll(io.LimitReader(v.App.In, int64(limit)+1))
+		read <- input{b, err}
+	}()
+	select {
+	case in := <-read:
+		return in.bytes, in.err
+	case <-ctx.Done():
+		return nil, context.Canceled
+	}
+}
+
+// mayNote reports whether an argument is the name of a file, and the user wants notes.
+func (v *pub) mayNote(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular() && !v.quiet
+}
+
+// noteFile says how to publish a file to somebody who gave a file's name as the record.
+func (v *pub) noteFile(data string) {
+	name := strings.TrimPrefix(data, "@")
+	if v.mayNote(name) {
+		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, v.subject, prose.QuoteArg(name))
+	}
+}
+
+// note says what somebody may not expect of the lines that are published, once.
+func (v *pub) note(number int, line []byte) {
+	said := ""
+	switch {
+	case v.quiet || v.noted:
+		return
+	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
+		said = "line " + prose.Count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
+	case number > 1:
+		return
+	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
+		said = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
+	case bytes.HasSuffix(line, []byte("\r")):
+		said = "the lines end in CR LF, and each record keeps its CR"
+	case bytes.HasPrefix(line, []byte(`{"stream":`)) && recordjson.Parse(line, &client.Message{}, &client.Message{}) == nil:
+		said = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
+	default:
+		return
+	}
+	v.noted = true
+	fmt.Fprintln(v.App.Err, said)
+}
+
+func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
+	inFlight := 4 << 20
+	if c.Flags().Changed("in-flight") {
+		if v.inFlight < 1 || v.inFlight > 1<<30 {
+			return nil, fmt.Errorf("--in-flight %d is not 1 to 1GiB", v.inFlight)
+		}
+		inFlight = int(v.inFlight)
+	}
+	// What was to be flushed is, or was waited for long enough: Close does not wait again.
+	opts := []client.Option{client.WithMaxInFlight(inFlight), client.WithCloseTimeout(time.Millisecond)}
+	if c.Flags().Changed("batch-records") {
+		if v.batchRecords < 1 || v.batchRecords > 65535 {
+			return nil, fmt.Errorf("--batch-records %d is not 1 to 65535", v.batchRecords)
+		}
+		opts = append(opts, client.WithMaxBatchRecords(v.batchRecords))
+	}
+	if c.Flags().Changed("batch-bytes") {
+		if v.batchBytes < 1<<10 || v.batchBytes > 1<<20 {
+			return nil, fmt.Errorf("--batch-bytes %d is not 1KiB to 1MiB", v.batchBytes)
+		}
+		opts = append(opts, client.WithMaxBatchBytes(int(v.batchBytes)))
+	}
+	if v.compress {
+		opts = append(opts, client.WithCompression())
+	}
+	return opts, nil
+}
+
+// oneAck is what is shown of a single record.
+type oneAck struct {
+	Stream    string  `json:"stream" doc:"where it is stored"`
+	Partition uint32  `json:"partition" doc:"where it is stored"`
+	Offset    uint64  `json:"offset" doc:"where it is stored"`
+	Epoch     uint64  `json:"epoch" doc:"of the leader"`
+	Quorum    int     `json:"quorum" doc:"it is fsynced on so many replicas"`
+	Voters    int     `json:"voters" doc:"of so many"`
+	Took      float64 `json:"took_us" doc:"until the ack, in microseconds"`
+	Duplicate bool    `json:"duplicate,omitempty" doc:"a record with the same id was stored there before, and this one was not stored"`
+}
+
+// one publishes one record.
+func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) error {
+	ack, took, err := v.publish(ctx, cl, m)
+	if err != nil {
+		return v.refused(ctx, err)
+	}
+	if v.quiet {
+		return nil
+	}
+	return v.view.Print(oneAck{ack.Stream, ack.Partition, ack.Offset, ack.Epoch, ack.Quorum, ack.Voters, float64(took) / 1e3, ack.Duplicate}, func() {
+		stored := "stored"
+		if ack.Duplicate {
+			stored = "was stored before"
+		}
+		fmt.Fprintf(v.App.Out, stored+" in %s, partition %d, offset %d; %s, acknowledged after %s\n",
+			ack.Stream, ack.Partition, ack.Offset, cli.RestsOn(ack.Quorum, ack.Voters), prose.Span(took))
+	})
+}
+
+// publish stores one record, in time. If it does not, it closes the client, which says only then whether the record is on its
+// way: if every attempt was refused, or none was made, it is not.
+func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) (ack client.Ack, took time.Duration, err error) {
+	ctx, cancel := v.Request(ctx)
+	defer cancel()
+	began := time.Now()
+	if v.atOffset {
+		ack, err = cl.PublishAt(ctx, m, v.offset)
+		if err != nil && ctx.Err() != nil {
+			err = v.unacknowledged(ctx, err)
+		}
+		return ack, time.Since(began), err
+	}
+	if err := cl.PublishAsync(ctx, m, func(a client.Ack, e error) { ack, took, err = a, time.Since(began), e }); err != nil {
+		return ack, 0, err
+	}
+	_ = cl.Flush(ctx) // the callback is told more
+	if ctx.Err() != nil {
+		_ = cl.Close()
+	}
+	if errors.Is(err, client.ErrClosed) {
+		err = v.unacknowledged(ctx, err)
+	}
+	return ack, took, err
+}
+
+// unacknowledged returns the error for a record that had no ack when ctx ended. err is what the client says of it.
+func (v *pub) unacknowledged(ctx context.Context, err error) error {
+	late := noAck(v.Timeout)
+	if !errors.Is(err, client.ErrUnknownOutcome) {
+		return late
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		if why := v.Slowed(); why != nil {
+			late = fmt.Errorf("%w: %w", late, why)
+		}
+	}
+	return &client.Error{Code: wire.CodeUnknownOutcome, Err: late}
+}
+
+// publishAdvice is what to do about an error of publishing.
+func (v *pub) publishAdvice(err error) string {
+	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
+		return fmt.Sprintf("make a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev makes them itself", prose.QuoteArg(v.subject))
+	}
+	return cli.Advice(err)
+}
+
+// worded names the first token, which a node run with --dev could not name a stream after.
+func (v *pub) worded(err error) error {
+	if errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil {
+		first, _, _ := strings.Cut(v.subject, ".")
+		return fmt.Errorf("no stream captures it, and %q, its first token, can name none: allowed are 1 to 128 of A-Z a-z 0-9 _ - and dot", first)
+	}
+	return err
+}
+
+// refused words an error of publishing one record.
+func (v *pub) refused(ctx context.Context, err error) error {
+	what := "the record was not stored"
+	unknown := errors.Is(err, client.ErrUnknownOutcome)
+	if unknown {
+		what = "the record may or may not be stored"
+	} else {
+		err = v.Blamed(err)
+	}
+	if ctx.Err() != nil {
+		p := &problem.Error{ID: explain.NotStored, What: "interrupted: " + what, Todo: "publish it again", Code: problem.ExitInterrupted}
+		if unknown {
+			p.ID, p.Todo = explain.Wire(47), ""
+		}
+		return p
+	}
+	return &problem.Error{ID: explain.NotStored, What: what, Err: v.worded(err), Todo: v.publishAdvice(err)}
+}
+
+const splitIt = "split it, or store it elsewhere and publish a reference"
+
+// errTooLong names the most that a record can hold.
+func errTooLong(subject string, limit int) error {
+	return fmt.Errorf("a record on %s has room for %s bytes here", subject, prose.Count(limit))
+}
+
+// valueLimit is the longest value that fits a batch of so many bytes with the rest of m around it; -1: none does.
+func valueLimit(m *client.Message, batchLimit int) int {
+	headers := make([]wire.Header, len(m.Headers))
+	for i, h := range m.Headers {
+		headers[i] = wire.Header{Name: []byte(h.Name), Value: h.Value}
+	}
+	for name, d := range map[string]time.Duration{wire.TTLHeader: m.TTL, wire.DelayHeader: m.Delay} {
+		if d > 0 {
+			headers = append(headers, wire.Header{Name: []byte(name), Value: strconv.AppendInt(nil, d.Milliseconds(), 10)})
+		}
+	}
+	var b wire.Builder
+	value, buf := make([]byte, batchLimit), make([]byte, batchLimit)
+	tooLong := sort.Search(batchLimit, func(n int) bool {
+		b.Reset(buf[:0], batchLimit)
+		_, large := errors.AsType[*wire.TooLargeError](b.Append(m.Subject, m.Key, value[:n], headers, 0))
+		return large
+	})
+	return tooLong - 1
+}
+
+// lines publishes each line of the input.
+func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) error {
+	t := newTracker()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stopWatching := t.watch(v.Timeout, cancel)
+	defer stopWatching()
+	bar := v.App.Progress("published", inputSize(v.App.In), t.progress)
+
+	// Reading is on a goroutine of its own: a terminal or pipe that has nothing to say must not keep
+	// us from stopping.
+	read := make(chan error, 1)
+	input := &stoppable{r: plaintext.NewUTF8Reader(v.App.In)}
+	limit := recordjson.MaxLineBytes
+	if !v.fromJSON {
+		limit = valueLimit(&m, cl.Server().BatchLimit)
+	}
+	in := cli.NewLineReader(input, limit)
+	go func() { read <- v.feed(ctx, cl, m, in, t, cancel) }()
+	var err error
+	select {
+	case err = <-read:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+		switch reading, cut := input.stop(); {
+		case !reading || inputSize(v.App.In) > 0: // a file always answers
+			<-read // it hands over what it has, or says what it could not
+		case cut:
+			t.refuse(in.Line) // half a line is no record
+		}
+	}
+	gaveUp := false
+	interrupted := errors.Is(err, context.Canceled)
+	if interrupted { // Ctrl-C: what was read is finished
+		err = nil
+	} else if ctx.Err() != nil { // an error, or no acks for too long: waiting again changes nothing
+		gaveUp = true
+	}
+	if !gaveUp {
+		flushCtx, stop := v.flushing(ctx)
+		flushErr := cl.Flush(flushCtx)
+		stop()
+		if cause := context.Cause(ctx); err == nil && flushErr != nil && cause != nil && !errors.Is(cause, context.Canceled) {
+			err = cause
+		} else if err == nil {
+			err = flushErr
+		}
+	}
+	_ = cl.Close() // every record has its answer now, or none that will be waited for
+	bar.Stop()
+	if err = v.ended(t, err); err == nil && interrupted && t.refused() {
+		fate := t.fate()
+		return &problem.Error{ID: explain.NotAllStored, What: "interrupted: not every line was stored", Todo: fate.Text, Fate: fate, Code: problem.ExitInterrupted}
+	}
+	return err
+}
+
+// ended says what publishing came to, and which lines are stored if that is not all of them.
+func (v *pub) ended(t *tracker, err error) error {
+	if err == nil {
+		err = t.failure()
+	}
+	err = v.Blamed(err)
+	if s := t.summary(); err == nil || s.Records > 0 {
+		v.say(s)
+	}
+	if err == nil {
+		return nil
+	}
+	fate := t.fate()
+	switch {
+	case errors.Is(err, errLine):
+		return &problem.Error{ID: explain.LineTooLong, What: "not every line was stored", Err: err, Todo: splitIt + "; " + fate.Text, Fate: fate}
+	case errors.Is(err, recordjson.ErrNoRecord):
+		return &problem.Error{ID: explain.NoRecord, What: "not every line was stored", Err: err, Todo: "correct the line; " + fate.Text, Fate: fate}
+	}
+	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.worded(err), Fate: fate}
+	if inner, ok := errors.AsType[*problem.Error](err); ok {
+		p.Err = errors.New(inner.Error())
+	}
+	p.Todo = fate.Text
+	if more := v.publishAdvice(err); more != "" {
+		p.Todo += "\n" + more
+	}
+	return p
+}
+
+// errLine is what a line unwraps to that no record can hold.
+var errLine = errors.New("the lines behind it were not published")
+
+// flushing bounds the wait for the last acks: by the watch while all goes well, by the timeout once ctx has ended.
+func (v *pub) flushing(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), v.Timeout)
+}
+
+// feed hands over one line after the other. given is what the command line says of every record.
+func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message, in *cli.LineReader, t *tracker, cancel context.CancelCauseFunc) error {
+	m := given
+	m.Headers = slices.Clone(given.Headers) // recordjson.Parse writes over them
+	for {
+		line, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		m.Value = line
+		if v.fromJSON && err == nil {
+			if len(bytes.TrimSpace(line)) == 0 {
+				continue
+			}
+			err = recordjson.Parse(line, &given, &m)
+		} else if err == nil {
+			v.note(in.Line, line)
+		}
+		if v.id != "" {
+			m.ID = v.id + "-" + strconv.Itoa(in.Line)
+		}
+		if err != nil {
+			t.refuse(in.Line)
+			return v.notRead(ctx, in, err)
+		}
+		if err := cl.PublishAsync(ctx, m, t.handOver(in.Line, len(line), len(m.Value), cancel)); err != nil {
+			t.takeBack(in.Line)
+			if cause := context.Cause(ctx); cause != nil {
+				return cause
+			}
+			v.subject = m.Subject
+			return err
+		}
+	}
+}
+
+// notRead says why the line that in is at is not published.
+func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error {
+	at := "line " + prose.Count(in.Line)
+	switch {
+	case errors.Is(err, errStopped):
+		return context.Cause(ctx)
+	case errors.Is(err, recordjson.ErrNoRecord):
+		return fmt.Errorf("%s %w", at, err)
+	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
+		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
+	case errors.Is(err, cli.ErrLongLine):
+		return fmt.Errorf("%s is longer: %w; %w", at, errTooLong(v.subject, in.Limit), errLine)
+	}
+	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
+}
+
+func (v *pub) say(s pubSummary) {
+	if !v.quiet {
+		_ = v.view.Print(s, func() { fmt.Fprintln(v.App.Out, s) })
+	}
+}
+
+// inputSize is how much there is to read, if that is known.
+func inputSize(r io.Reader) int64 {
+	if f, ok := r.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			return info.Size()
+		}
+	}
+	return 0
+}
+
+// delay is a flag's duration that may be 0, so that a script can compute it.
+type delay struct{ cli.Age }
+
+func (d *delay) Set(s string) error {
+	parsed, err := config.ParseDuration(s)
+	if err == nil && parsed < 0 {
+		err = fmt.Errorf("%q is below 0", s)
+	}
+	d.Age = cli.Age(parsed)
+	return err
+}

@@ -1,0 +1,374 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const subLong = `Read the records whose subject matches FILTER, beginning with the oldest. Then wait for new
+records, until Ctrl-C or --count. With --no-follow, the command ends after the records that
+exist now. It then fails if no stream captures FILTER, or if there are fewer than --count.
+
+In a filter, * stands for any one token of a subject, and > at the end for one or more. A
+filter applies to all streams and partitions, including those that are created later. The
+records of one partition come in order. If a stream is deleted meanwhile, the command says
+so on stderr. If FILTER has no wildcards, the command then ends.
+
+--from says where to begin:
+  first       the oldest record kept (default)
+  last        the newest record in each partition that matches
+  next        what is published from now on
+  4711        that offset (the filter must select one partition); also offset:4711
+  10m         what was stored in the last ten minutes; 36h, 7d, 1h ago
+  2026-01-02T15:04:05Z  what was stored since then; also 2026-01-02 15:04, 2026-01-02,
+              yesterday, @1767366245. Without Z or +01:00 it is in this machine's time zone
+
+--last 10 begins with the last ten records that match, from all partitions together, the
+oldest first.
+
+--as NAME lets the cluster remember how far this command has read. The next sub --as NAME
+continues there, on any machine. Commands that run at the same time share the partitions.
+--queue NAME shares the records of a work queue. Each record goes to one reader, which
+acknowledges it after printing it. With both flags, --from applies only to a new consumer
+or queue. See tidewire consumer --help.
+
+Exit codes:
+  0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
+  1    reading failed, or the stream or some records are missing; stderr says which
+  2    wrong usage
+  130  you pressed Ctrl-C before --count or --no-follow was done
+
+--format says what is printed of each record, as kcat does; default '%v\n':
+` + formatHelp
+
+const subExample = `  tidewire sub orders.new
+  tidewire sub 'orders.>' --last 10
+  tidewire sub 'orders.>' --from 10m
+  tidewire sub 'orders.>' --no-follow --json > orders.json
+  tidewire sub 'orders.>' --as billing
+  tidewire sub 'jobs.>' --queue workers --count 1
+  tidewire sub '>' --format '%t %s %o %v\n' --from next
+  tidewire sub orders.new --from 4711 --count 1 --json | jq .value`
+
+type sub struct {
+	*cli.Connection
+	from     string
+	last     uint64
+	count    uint64
+	noFollow bool
+	atLeader bool
+	format   string
+	view     *cli.View
+	quiet    bool
+	as       string // of a consumer
+	queue    string
+
+	losses map[string]bool // those that were printed; a node reports one again after a reconnect
+}
+
+// SubCommand returns `tidewire sub`.
+func SubCommand(a *cli.App) *cobra.Command {
+	v := &sub{losses: map[string]bool{}}
+	c := &cobra.Command{
+		Use:     "sub FILTER",
+		Short:   "Read records, and those that follow",
+		Long:    subLong,
+		Example: subExample,
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
+	}
+	v.Connection = a.ReadingConnection(c)
+	f := c.Flags()
+	f.StringVar(&v.from, "from", "first", "`WHERE` to begin: first, last, next, an offset, a time or how long ago")
+	f.Uint64Var(&v.last, "last", 0, "begin with the last `N` records that match")
+	f.Uint64Var(&v.count, "count", 0, "end after `N` records")
+	f.BoolVar(&v.noFollow, "no-follow", false, "end with the newest record there is now, one partition after the other")
+	f.BoolVar(&v.atLeader, "at-leader", false, "wait for new records at the leaders, which have them sooner than followers")
+	f.StringVar(&v.format, "format", defaultFormat, "what to print of each record")
+	f.StringVar(&v.as, "as", "", "go on where the consumer `NAME` stopped, and let the cluster remember the position")
+	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
+	a.ProgressFlags(c)
+	v.CompleteSubjects(c, false)
+	_ = c.RegisterFlagCompletionFunc("from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+	v.view = a.View(c, recordShown{}, cli.FormatText, cli.FormatWide, cli.FormatJSON)
+	f.BoolVar(&v.quiet, "quiet", false, "say nothing on stderr but errors")
+	return c
+}
+
+func (v *sub) run(c *cobra.Command, filter string) error {
+	if err := wire.ValidFilter(filter); err != nil {
+		return cli.Usage(c, err)
+	}
+	start, err := v.begin(time.Now())
+	if err != nil {
+		return cli.Usage(c, err)
+	}
+	if v.view.Wide() && !c.Flags().Changed("format") {
+		v.format = wideFormat
+	}
+	line, err := parseFormat(v.format)
+	if err != nil {
+		return cli.Usage(c, err)
+	}
+	write := line.append
+	if !v.view.Is(cli.FormatText) && c.Flags().Changed("format") {
+		return cli.Usage(c, errors.New("--format and --output exclude each other"))
+	}
+	if v.view.Is(cli.FormatJSON) {
+		write = recordjson.Append
+	}
+	if c.Flags().Changed("count") && v.count == 0 {
+		return cli.Usage(c, errors.New("--count 0 would print nothing"))
+	}
+	if c.Flags().Changed("last") {
+		switch {
+		case c.Flags().Changed("from"):
+			return cli.Usage(c, errors.New("--last and --from exclude each other"))
+		case v.last == 0:
+			return cli.Usage(c, errors.New("--last 0 begins with no record: give --from next"))
+		case v.last > math.MaxInt32:
+			return cli.Usage(c, fmt.Errorf("--last %d is above %d", v.last, math.MaxInt32))
+		}
+	}
+	if err := v.checkShared(c); err != nil {
+		return cli.Usage(c, err)
+	}
+	if v.noFollow && v.from == "next" {
+		return cli.Usage(c, errors.New("--no-follow would print nothing of what is published from now on"))
+	}
+	ctx, stop := cli.Interruptible(c.Context())
+	defer stop()
+	cl, err := v.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if v.as != "" || v.queue != "" {
+		defer v.WatchLeaders(cl.Unreachable)()
+		return v.readShared(ctx, cl, filter, start, write)
+	}
+	if v.noFollow || v.last > 0 {
+		return v.readPresent(ctx, cl, filter, start, write)
+	}
+	return v.follow(ctx, cl, filter, start, nil, write)
+}
+
+// follow prints the records of before, if there are any, and then those of a subscription.
+func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption, before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
+	defer v.WatchLeaders(cl.Unreachable)()
+	s, err := v.subscribe(ctx, cl, filter, start)
+	if _, worded := errors.AsType[*problem.Error](err); worded {
+		return err
+	}
+	if err != nil {
+		return &problem.Error{ID: explain.ReadingStopped, What: fmt.Sprintf("cannot read %s", filter), Err: err}
+	}
+	defer s.Close()
+	return v.read(ctx, filter, func(yield func(client.Record, error) bool) {
+		if before != nil {
+			for r, err := range before {
+				if !yield(r, err) {
+					return
+				}
+			}
+		}
+		s.All(ctx)(yield)
+	}, write)
+}
+
+func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption) (*client.Subscription, error) {
+	ctx, cancel := v.Request(ctx)
+	defer cancel()
+	if offset, err := strconv.ParseUint(v.from, 10, 64); err == nil {
+		streams, err := servedStreams(ctx, v.Connection, cl, filter)
+		if err == nil {
+			err = checkOffset(streams, filter, offset)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	options := []client.SubscribeOption{start}
+	if v.atLeader {
+		options = append(options, client.AtLeader())
+	}
+	s, err := cl.Subscribe(ctx, filter, options...)
+	if err == nil {
+		v.sayIfNone(ctx, cl, filter)
+	}
+	return s, err
+}
+
+// sayIfNone tells the user that the command waits for a stream, as the filter may be misspelt.
+func (v *sub) sayIfNone(ctx context.Context, cl *client.Client, filter string) {
+	if v.quiet {
+		return
+	}
+	if streams, err := cl.Streams(ctx); err == nil && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
+		fmt.Fprintf(v.App.Err, "no stream captures %s yet; waiting for one\n", filter)
+	}
+}
+
+// checkOffset refuses an offset that names no place: of several partitions, or behind the end.
+func checkOffset(streams []client.Stream, filter string, offset uint64) error {
+	const elsewhere = "first, last, next, or a time (10m, 2026-01-02T15:04:05Z)"
+	var of *client.Stream
+	partitions := 0
+	for i := range streams {
+		of = &streams[i]
+		partitions += len(of.Partitions)
+	}
+	if partitions > 1 {
+		return &problem.Error{ID: explain.OffsetOfMany, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+			Err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
+			Todo: "give --from " + elsewhere + "; an offset goes with a filter that selects one stream of one partition: see `tidewire stream ls`"}
+	}
+	if of == nil || len(of.Partitions) == 0 {
+		return nil
+	}
+	p := of.Partitions[0]
+	if p.Leader == 0 {
+		return errNotServed(of, &p)
+	}
+	if offset > p.HighWatermark {
+		return &problem.Error{ID: explain.OffsetBeyond, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+			Err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
+				cli.OffsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), prose.Count(p.HighWatermark)),
+			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
+	}
+	return nil
+}
+
+// captures reports whether some subject is both the stream's and matched by filter.
+func captures(st *client.Stream, filter string) bool {
+	return !st.Deleted && slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, filter) })
+}
+
+// read prints records until there are enough or no more, or ctx ends.
+func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
+	v.App.ExactIfPiped()
+	out := cli.NewOutput(v.App.Out)
+	out.Direct = v.as != "" || v.queue != "" // a record counts as processed only when it is written
+	began := time.Now()
+	var records, bytes uint64
+	var failed error
+	damaged, plain := false, wire.ValidSubject(filter) == nil
+	var read atomic.Uint64
+	if v.count > 0 && !(v.App.Terminal && v.App.Width > 0) { // a terminal shows the records themselves
+		bar := v.App.Progress("read", int64(v.count), func() (int64, string) {
+			n := read.Load()
+			return int64(n), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
+		})
+		defer bar.Stop()
+	}
+	for r, err := range all {
+		if err != nil {
+			if v.passable(err) {
+				damaged = true
+				continue
+			}
+			if errors.Is(err, client.ErrUnknownStream) && !plain {
+				if !v.quiet {
+					fmt.Fprintln(v.App.Err, cli.Reason(err)) // it says that reading goes on
+				}
+				continue
+			}
+			if ctx.Err() == nil {
+				failed = stopped(err, filter)
+			}
+			break
+		}
+		if out.Append(func(b []byte) []byte { return write(b, &r) }) != nil {
+			break // close says why
+		}
+		bytes += uint64(len(r.Value))
+		records++
+		if read.Store(records); records == v.count {
+			break
+		}
+	}
+	if err := out.Close(); failed == nil && err != nil {
+		failed = &problem.Error{ID: explain.OutputFailed, What: "writing the records failed", Err: err}
+	}
+	if !v.quiet && (ctx.Err() != nil || v.App.Terminal) {
+		took := time.Since(began)
+		of := ""
+		if records < v.count {
+			of = " of " + prose.Count(v.count)
+		}
+		fmt.Fprintf(v.App.Err, "%s%s, %s in %s\n", prose.Plural(records, "record"), of, prose.Size(bytes), prose.Span(took))
+	}
+	switch {
+	case failed != nil:
+		return failed
+	case damaged:
+		return problem.Silent(problem.ExitError)
+	case ctx.Err() != nil && (records < v.count || v.noFollow):
+		return problem.Silent(problem.ExitInterrupted)
+	case v.noFollow && records < v.count:
+		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
+	}
+	return nil
+}
+
+// stopped words why reading ended. Of a stream that was deleted a subscription says that it goes on, as one with wildcards does.
+func stopped(err error, filter string) error {
+	if errors.Is(err, client.ErrUnknownStream) {
+		return &problem.Error{ID: explain.Wire(20), What: "reading stopped", Err: fmt.Errorf("the stream that captures %s was deleted", filter)}
+	}
+	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}
+}
+
+// passable says what is missing and reports whether reading goes on behind it.
+func (v *sub) passable(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	switch {
+	case !ok:
+		return false
+	case errors.Is(err, client.ErrDataLoss) && v.losses[e.Message]:
+	case errors.Is(err, client.ErrOffsetRange), errors.Is(err, client.ErrDataLoss):
+		if errors.Is(err, client.ErrDataLoss) {
+			v.losses[e.Message] = true
+		}
+		fmt.Fprintf(v.App.Err, "%s %s; going on at offset %s\n", v.App.Red("missing:"), cli.Reason(err), prose.Count(e.Value))
+	case errors.Is(err, client.ErrChecksum):
+		fmt.Fprintf(v.App.Err, "%s %s; asking for it again\n", v.App.Red("damaged on the way:"), cli.Reason(err))
+	default:
+		return false
+	}
+	return true
+}
+
+// begin parses --from, and replaces it with the plain word or offset. At a terminal, begin refuses a number like 2026, because it may
+// be a year, and prints the time zone that it assumes. For a program, such a number is an offset.
+func (v *sub) begin(now time.Time) (client.Start, error) {
+	at, err := cli.ParseFrom(v.from, now)
+	switch {
+	case err != nil:
+		return client.Start{}, err
+	case at.Year && v.App.Width > 0:
+		return client.Start{}, fmt.Errorf("--from %s may be an offset or a year: write offset:%[1]s or %[1]s-01-01", at.Word)
+	case !at.Local.IsZero() && v.App.Terminal && !v.quiet:
+		fmt.Fprintf(v.App.Err, "reading from %s, in this machine's time zone; for UTC, end the time with Z\n", at.Local.Format(time.RFC3339))
+	}
+	v.from = at.Word
+	return at.Start, nil
+}

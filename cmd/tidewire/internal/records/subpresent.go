@@ -1,0 +1,282 @@
+package records
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// checksumRetries is how often records are asked for again that were damaged on the way.
+const checksumRetries = 3
+
+// readPresent prints what filter selects of what there is now, or the last of that, and goes on with what follows unless told not to.
+func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte) error {
+	asking, cancel := v.Request(ctx)
+	defer cancel()
+	from := func(*client.Stream, uint32) client.Start { return start }
+	streams, err := servedStreams(asking, v.Connection, cl, filter)
+	if err == nil && (v.last > 0 || v.from == "last") {
+		if from, err = lastOf(asking, cl, filter, int(max(v.last, 1))); err == nil {
+			streams, err = servedStreams(asking, v.Connection, cl, filter) // the last records may be newer than the first ends
+		}
+	}
+	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
+		err = checkOffset(streams, filter, offset)
+	}
+	if _, worded := errors.AsType[*problem.Error](err); worded {
+		return err
+	}
+	if err != nil {
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
+	}
+	if v.noFollow && len(streams) == 0 {
+		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter, Err: fmt.Errorf("no stream captures %s", filter)}
+	}
+	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
+	if v.noFollow {
+		replaces = func(st *client.Stream) bool { return mayKeepLatest(ctx, v.Connection, st) }
+	}
+	records := present(ctx, cl, streams, filter, from, replaces)
+	if v.last > 0 {
+		records = newest(records, int(v.last))
+	}
+	if v.noFollow {
+		return v.read(ctx, filter, records, write)
+	}
+	var ends []client.Position // of what is present
+	for i := range streams {
+		st := &streams[i]
+		for _, p := range st.Partitions {
+			ends = append(ends, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Number, Offset: p.HighWatermark})
+		}
+	}
+	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
+}
+
+// mayKeepLatest reports whether a stream keeps only the newest records of each key, or no node says whether it does.
+func mayKeepLatest(ctx context.Context, cn *cli.Connection, st *client.Stream) bool {
+	keeps := false
+	err := cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+		keeps = got.GetStream().GetKeepLatest() > 0
+		return err
+	})
+	return err != nil || keeps
+}
+
+// served lists streams. While one of their partitions has no leader, for example because nodes have just restarted, it asks again
+// until ctx ends.
+func served(ctx context.Context, list func(context.Context) ([]client.Stream, error)) (streams []client.Stream, err error) {
+	for {
+		next, err := list(ctx)
+		if err != nil && streams != nil && ctx.Err() != nil {
+			return streams, nil // they say which partition is missing
+		}
+		if streams = next; err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
+			return slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
+		}) {
+			return streams, err
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return streams, nil
+		}
+	}
+}
+
+// lastOf finds where the last n records that filter matches begin in each partition.
+func lastOf(ctx context.Context, cl *client.Client, filter string, n int) (func(*client.Stream, uint32) client.Start, error) {
+	s, err := cl.Subscribe(ctx, filter, client.FromLastN(n), client.Window(1)) // it finds them before it returns
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	type partition struct {
+		stream uint64
+		number uint32
+	}
+	begins := map[partition]uint64{}
+	for _, p := range s.Positions() {
+		begins[partition{p.StreamID, p.Partition}] = p.Offset
+	}
+	return func(st *client.Stream, number uint32) client.Start {
+		if offset, ok := begins[partition{st.ID, number}]; ok {
+			return client.FromOffset(offset)
+		}
+		return client.FromFirst() // it was made since
+	}, nil
+}
+
+// newest yields the last n of records, in the order in which the broker took them; those of one partition stay in their order. It keeps
+// up to 2n of them in memory.
+func newest(records iter.Seq2[client.Record, error], n int) iter.Seq2[client.Record, error] {
+	type taken struct {
+		client.Record
+		at time.Time // not before that of the record before it in its partition: a clock may have been set back
+	}
+	return func(yield func(client.Record, error) bool) {
+		var kept []taken
+		trim := func() {
+			slices.SortStableFunc(kept, func(a, b taken) int { return a.at.Compare(b.at) })
+			kept = slices.Delete(kept, 0, max(0, len(kept)-n))
+		}
+		var last taken
+		for r, err := range records {
+			if err != nil {
+				if !yield(r, err) {
+					return
+				}
+				continue
+			}
+			next := taken{r.Clone(), r.Stored()}
+			if r.StreamID() == last.StreamID() && r.Partition == last.Partition && next.at.Before(last.at) {
+				next.at = last.at
+			}
+			last = next
+			if kept = append(kept, next); len(kept) >= 2*n {
+				trim()
+			}
+		}
+		trim()
+		for _, r := range kept {
+			if !yield(r.Record, nil) {
+				return
+			}
+		}
+	}
+}
+
+// present yields the records of those streams as they are now, one partition after the other. from is where to begin in each. replaces
+// reports whether newer records of a key remove older ones in a stream.
+func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start,
+	replaces func(*client.Stream) bool) iter.Seq2[client.Record, error] {
+	return func(yield func(client.Record, error) bool) {
+		for i := range streams {
+			st := &streams[i]
+			replaced := sync.OnceValue(func() bool { return replaces(st) })
+			for j := range st.Partitions {
+				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, yield) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// errNotServed is said of a partition that nobody can look into.
+func errNotServed(st *client.Stream, p *client.Partition) error {
+	return fmt.Errorf("stream %s, partition %d is not served at present: try again", st.Name, p.Number)
+}
+
+// presentOf yields those of one partition, and reports whether there may be more. Errors are yielded as a subscription does, with the
+// offset behind what is missing.
+//
+// A record above the end may replace one below it during the reading, which would then lack that key. So if records are missing from an answer of
+// such a stream, the end moves to where the partition ended at that time. A backup does the same.
+func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string, at client.Start, replaced func() bool,
+	yield func(client.Record, error) bool) bool {
+	if p.Leader == 0 {
+		yield(client.Record{}, errNotServed(st, p))
+		return false
+	}
+	garbled := 0
+	for next, end := p.LogStart, p.HighWatermark; next < end; {
+		got, err := cl.Fetch(ctx, st.Name, p.Number, at, client.Matching(filter))
+		if err != nil {
+			e, _ := errors.AsType[*client.Error](err)
+			gone := errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrDataLoss)
+			switch {
+			case errors.Is(err, client.ErrChecksum) && garbled < checksumRetries:
+				garbled++
+			case gone && (e.Value > next || e.Value == next && at != client.FromOffset(next)): // or it was asked for what lies before next
+				next = e.Value
+				at = client.FromOffset(next)
+			case errors.Is(err, client.ErrDenied): // run says what the user can do
+				yield(client.Record{}, err)
+				return false
+			default:
+				yield(client.Record{}, fmt.Errorf("%s: %s", st.Name, cli.Reason(err)))
+				return false
+			}
+			if !yield(client.Record{}, err) {
+				return false
+			}
+			continue
+		}
+		garbled = 0
+		if got.HighWatermark > end && next+uint64(len(got.Records)) < got.Next && replaced() {
+			end = got.HighWatermark
+		}
+		for i := range got.Records {
+			r := &got.Records[i]
+			if r.Offset >= end {
+				return true
+			}
+			if !yield(*r, nil) {
+				return false
+			}
+		}
+		if got.Next <= next && len(got.Records) == 0 {
+			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, end-1))
+			return false
+		}
+		next = got.Next
+		at = client.FromOffset(next)
+	}
+	return true
+}
+
+// servedStreams is the function served, but fails if a partition that filter selects still has no leader when the time of ctx is over.
+func servedStreams(ctx context.Context, cn *cli.Connection, cl *client.Client, filter string) ([]client.Stream, error) {
+	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) { return cl.StreamsMatching(ctx, filter) })
+	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return streams, err
+	}
+	for i := range streams {
+		st := &streams[i]
+		for j := range st.Partitions {
+			if p := &st.Partitions[j]; p.Leader == 0 {
+				return nil, whyNotServed(context.WithoutCancel(ctx), cn, cl, st, p)
+			}
+		}
+	}
+	return streams, nil
+}
+
+// whyNotServed is errNotServed with the nodes that are down, if the admin API tells them.
+func whyNotServed(ctx context.Context, cn *cli.Connection, cl *client.Client, st *client.Stream, p *client.Partition) error {
+	var down []string
+	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+		down = nil
+		for _, at := range got.GetStream().GetPartitionStates() {
+			for _, r := range at.Replicas {
+				if at.Number == p.Number && !r.Reachable {
+					down = append(down, strconv.FormatUint(r.Node, 10))
+				}
+			}
+		}
+		return err
+	})
+	switch len(down) {
+	case 0:
+		return cmp.Or(cl.Unreachable(), errNotServed(st, p))
+	case 1:
+		return fmt.Errorf("stream %s, partition %d has no leader, because node %s is down: start it", st.Name, p.Number, down[0])
+	}
+	return fmt.Errorf("stream %s, partition %d has no leader, because nodes %s are down: start them", st.Name, p.Number, strings.Join(down, " and "))
+}

@@ -1,0 +1,142 @@
+package serve
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// demoCheckCommand is the process that reads back: it knows the text, how often it was published, and
+// the node, and nothing else of what went before.
+func demoCheckCommand(a *cli.App) *cobra.Command {
+	var cn *cli.Connection
+	var passes uint64
+	c := &cobra.Command{
+		Use:    "check TEXT",
+		Short:  "Compare stream demo with a text",
+		Args:   cobra.ExactArgs(1),
+		Hidden: true,
+		RunE: func(c *cobra.Command, args []string) error {
+			cl, err := cn.Connect(c.Context(), client.WithDialer(dialOnly(cli.HostPorts(cn.Address()))))
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			return checkDemo(c.Context(), a, cn, cl, args[0], passes)
+		},
+	}
+	cn = a.Connection(c)
+	c.Flags().Uint64Var(&passes, "passes", 1, "how often the text was published")
+	return c
+}
+
+// dialOnly returns a dialer for the node that is checked. The records of another node prove nothing about it.
+func dialOnly(addresses []string) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if !slices.Contains(addresses, address) {
+			return nil, errors.New("this is about another node")
+		}
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}
+}
+
+func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.Client, text string, passes uint64) error {
+	st, err := cl.Stream(ctx, "demo")
+	if err != nil {
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot see stream demo", Err: err}
+	}
+	want := &expectation{path: text, passes: passes}
+	defer want.close()
+	sub, err := cl.Subscribe(ctx, "demo", client.FromFirst())
+	if err != nil {
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot read stream demo", Err: err}
+	}
+	defer sub.Close()
+	began := time.Now()
+	// Nothing for so long ends it: a record that is missing at the end would be waited for for ever.
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watch := time.AfterFunc(cn.Timeout, func() { cancel(fmt.Errorf("nothing more came for %v", cn.Timeout)) })
+	defer watch.Stop()
+	end := st.Records()
+	var records, size uint64
+	for r, err := range sub.All(ctx) {
+		if err != nil {
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")), Err: err}
+		}
+		if records%4096 == 0 {
+			watch.Reset(cn.Timeout)
+		}
+		line, err := want.next()
+		switch {
+		case errors.Is(err, io.EOF):
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds a record that was never published: %s", r.Offset, cli.Quoted(r.Value, false))}
+		case err != nil:
+			return err
+		case r.Offset != records:
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d came where %d belongs", r.Offset, records)}
+		case !bytes.Equal(line, r.Value):
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds %s, published was %s", r.Offset, cli.Quoted(r.Value, false), cli.Quoted(line, false))}
+		}
+		size += uint64(len(r.Value))
+		if records++; records == end {
+			break
+		}
+	}
+	if line, err := want.next(); err == nil {
+		return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("the record after offset %d is missing: %s", records, cli.Quoted(line, false))}
+	}
+	took := time.Since(began)
+	fmt.Fprintf(a.Out, "%s in %s: %s; each is there once, in order, byte for byte\n", prose.Plural(records, "record"), prose.Span(took), prose.Rate(float64(records)/took.Seconds()))
+	return nil
+}
+
+// expectation gives the lines of a file, several times over.
+type expectation struct {
+	path   string
+	passes uint64
+	file   *os.File
+	lines  *cli.LineReader
+}
+
+func (e *expectation) next() ([]byte, error) {
+	for {
+		if e.lines == nil {
+			if e.passes == 0 {
+				return nil, io.EOF
+			}
+			f, err := os.Open(e.path)
+			if err != nil {
+				return nil, err
+			}
+			e.passes--
+			e.file, e.lines = f, cli.NewLineReader(f, 1<<30)
+		}
+		line, err := e.lines.Next()
+		if !errors.Is(err, io.EOF) {
+			return line, err
+		}
+		e.close()
+	}
+}
+
+func (e *expectation) close() {
+	if e.file != nil {
+		_ = e.file.Close()
+	}
+	e.file, e.lines = nil, nil
+}

@@ -1,0 +1,180 @@
+package streamops
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// StreamJSON is a stream as --json prints it.
+type StreamJSON struct {
+	Name       string          `json:"name" doc:"name of the stream"`
+	ID         uint64          `json:"id" doc:"number of the stream; it is never reused"`
+	Subjects   []string        `json:"subjects" doc:"subject filters that the stream captures"`
+	Created    time.Time       `json:"created" doc:"when the stream was created"`
+	Replicas   int             `json:"replicas" doc:"replicas of each partition"`
+	MaxAge     float64         `json:"max_age_s,omitempty" doc:"how long the stream keeps records, in seconds"`
+	MaxBytes   uint64          `json:"max_bytes,omitempty" doc:"each partition keeps at least this many of its newest bytes"`
+	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
+	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
+	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
+	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
+	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have finished, and the field records counts them until their segment is deleted"`
+	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
+	Sealed     bool            `json:"sealed,omitempty" doc:"the stream takes no more records, and its subjects and limits cannot change"`
+	Former     []string        `json:"former_subjects,omitempty" doc:"subject filters that the stream has captured before; it may still have such records"`
+	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to the object store, in seconds"`
+	TierBytes  uint64          `json:"tier_bytes,omitempty" doc:"each partition has about this many bytes on disk, and older records move to the object store"`
+	Archived   uint64          `json:"archived_bytes,omitempty" doc:"size of the records in the object store"`
+	Deleted    bool            `json:"deleted,omitempty" doc:"the stream is deleted, and its data are not purged yet"`
+	DeletedAt  *time.Time      `json:"deleted_at,omitempty" doc:"when the stream was deleted"`
+	PurgeAt    *time.Time      `json:"purge_at,omitempty" doc:"when the node will remove the stream's data"`
+	Records    uint64          `json:"records" doc:"records in all partitions; 0 for a deleted stream"`
+	Bytes      uint64          `json:"bytes" doc:"bytes on disk in all partitions; for a deleted stream, the bytes that its purge will free"`
+	Unknown    int             `json:"unknown_partitions,omitempty" doc:"partitions without a leader that answers; records and bytes may lack theirs"`
+	Partitions []PartitionJSON `json:"partitions" doc:"partitions of the stream; empty for a deleted stream"`
+
+	Erasing []uint64         `json:"erasing,omitempty" doc:"nodes that still have records that are to be erased; only in stream show"`
+	Tiering *adminv1.Tiering `json:"-"`
+
+	ErasingSince *time.Time `json:"erasing_since,omitempty" doc:"when the first of these erasures began"`
+}
+
+type PartitionJSON struct {
+	Number        uint32 `json:"number" doc:"number of the partition, from 0"`
+	First         uint64 `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
+	Next          uint64 `json:"next_offset" doc:"offset that the next record will get"`
+	Bytes         uint64 `json:"bytes" doc:"bytes on disk"`
+	Leader        uint64 `json:"leader" doc:"number of the node that leads the partition; 0 if no leader answers: offsets and bytes are then not known, and may be 0"`
+	LeaderAddress string `json:"leader_address,omitempty" doc:"address of the leader"`
+	Epoch         uint64 `json:"epoch" doc:"epoch of the leader"`
+	Skipped       uint64 `json:"skipped_offsets,omitempty" doc:"offsets from first_offset on that recoveries have skipped"`
+
+	Replicas []ReplicaJSON `json:"replicas,omitempty" doc:"replicas of the partition; only in stream show, and only if the stream has several replicas"`
+}
+
+type ReplicaJSON struct {
+	Node      uint64 `json:"node" doc:"number of the node"`
+	Role      string `json:"role" doc:"leader, voter or learner; empty if the node does not answer"`
+	Reachable bool   `json:"reachable" doc:"the leader hears from the replica"`
+	Next      uint64 `json:"next_offset" doc:"offset of the first record that the replica lacks"`
+	Lag       uint64 `json:"lag" doc:"records that the leader has and the replica lacks"`
+}
+
+func ToJSON(st *client.Stream) StreamJSON {
+	out := StreamJSON{Name: st.Name, ID: st.ID, Subjects: st.Subjects, Created: st.Created.UTC(), Replicas: st.Replicas,
+		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted,
+		Records: st.Records(), Bytes: st.Bytes(), Unknown: UnknownPartitions(st), Partitions: []PartitionJSON{}}
+	for _, p := range st.Partitions {
+		out.Partitions = append(out.Partitions, PartitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, nil})
+	}
+	return out
+}
+
+// FromAdmin is a stream of the admin API as the client's.
+func FromAdmin(s *adminv1.Stream) client.Stream {
+	st := client.Stream{Name: s.Name, ID: s.Id, Subjects: s.Subjects, Created: s.CreateTime.AsTime(), Replicas: int(s.Replicas),
+		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil}
+	for _, p := range s.PartitionStates {
+		st.Partitions = append(st.Partitions, client.Partition{Number: p.Number, Leader: p.Leader, Epoch: p.Epoch,
+			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes, Skipped: p.SkippedOffsets})
+	}
+	return st
+}
+
+// AdminJSON is a stream of the admin API as it is shown.
+func AdminJSON(s *adminv1.Stream) StreamJSON {
+	st := FromAdmin(s)
+	out := ToJSON(&st)
+	out.KeepLatest, out.Sealed, out.Former = s.KeepLatest, s.Sealed, s.FormerSubjects
+	out.SetTiering(s)
+	out.SetIDWindow(s)
+	if s.DeleteTime != nil {
+		out.Bytes = s.DeletedBytes
+		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())
+	}
+	return out
+}
+
+func (j *StreamJSON) SetIDWindow(s *adminv1.Stream) {
+	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
+}
+
+// AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It leaves st as it is if the
+// node does not answer.
+func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
+	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+		st.KeepLatest, st.Restoring = got.GetStream().GetKeepLatest(), got.GetStream().GetRestoring()
+		st.Sealed, st.Former, st.Finished = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects(), got.GetStream().GetRemovesFinished()
+		if m := got.GetStream().GetMirror(); m != nil {
+			st.MirrorOf, st.Restoring = m.Source, false
+		}
+		st.SetTiering(got.GetStream())
+		st.SetIDWindow(got.GetStream())
+		for i, p := range got.GetStream().GetPartitionStates() {
+			if i >= len(st.Partitions) || st.Replicas < 2 {
+				break
+			}
+			for _, r := range p.Replicas {
+				st.Partitions[i].Replicas = append(st.Partitions[i].Replicas, ReplicaJSON{r.Node, r.Role, r.Reachable, r.EndOffset, r.Lag})
+			}
+		}
+		return err
+	})
+}
+
+// ErasingText says which nodes still have records that are to be erased; "" if there are none.
+func (j *StreamJSON) ErasingText() string {
+	if len(j.Erasing) == 0 {
+		return ""
+	}
+	nodes := make([]string, len(j.Erasing))
+	for i, id := range j.Erasing {
+		nodes[i] = strconv.FormatUint(id, 10)
+	}
+	text := "records on node " + strings.Join(nodes, ", ")
+	if j.ErasingSince != nil {
+		text += ", since " + j.ErasingSince.Format(time.RFC3339)
+	}
+	return text
+}
+
+// Text returns the number of the node and, in parentheses, any problem of the replica.
+func (r *ReplicaJSON) Text() string {
+	node := strconv.FormatUint(r.Node, 10)
+	switch {
+	case r.Role == "":
+		return node + " (down)"
+	case !r.Reachable:
+		return fmt.Sprintf("%s (down, lacks %s)", node, prose.Count(r.Lag))
+	case r.Lag > 0:
+		return fmt.Sprintf("%s (lacks %s)", node, prose.Count(r.Lag))
+	}
+	return node
+}
+
+func (j *StreamJSON) SetTiering(s *adminv1.Stream) {
+	j.Tiering = s.GetTiering()
+	j.TierAfter, j.TierBytes, j.Archived = j.Tiering.GetAfter().AsDuration().Seconds(), j.Tiering.GetLocalBytes(), 0
+	for _, p := range s.GetPartitionStates() {
+		j.Archived += p.ArchivedBytes
+	}
+}
+
+// UnknownPartitions is how many partitions have no leader that answers. Nobody else knows where they end.
+func UnknownPartitions(st *client.Stream) (n int) {
+	for _, p := range st.Partitions {
+		if p.Leader == 0 {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,9 @@
+package streamops
+
+import (
+	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+)
+
+func TestMain(m *testing.M) { clitest.Main(m) }

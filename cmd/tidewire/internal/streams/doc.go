@@ -1,0 +1,2 @@
+// Package streams has the command stream.
+package streams

@@ -1,0 +1,230 @@
+package streams
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/impact"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// limitAge is an age that may also be "none" or 0, which means no limit.
+type limitAge struct{ cli.Age }
+
+func (a *limitAge) Set(s string) error {
+	if s == "none" || s == "0" {
+		a.Age = 0
+		return nil
+	}
+	return a.Age.Set(s)
+}
+
+func streamEditCommand(a *cli.App) *cobra.Command {
+	var maxAge limitAge
+	var maxBytes cli.ByteCount
+	var maxRecords uint64
+	var latest uint64
+	var subjects, removed []string
+	var seal bool
+	var spread spread
+	var tiers tierFlags
+	var ids idWindow
+	var yes cli.Answer
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:   "edit NAME",
+		Short: "Change a stream: limits, subjects, replicas, partitions",
+		Long: `Change the limits, subjects, replicas and partitions of a stream. Only the given flags change
+anything; a limit of 0 means no limit. If someone else changes the stream at the same time,
+the command fails and changes nothing.
+
+A lower limit permanently deletes the records beyond it. Before that, the command
+estimates how many records would be deleted, and asks.
+
+With --remove-subject, the stream takes no more records of that filter, and another stream
+can capture it. The records that are stored stay, and so do the rights that they need.
+
+With --seal, the stream takes no more records, and its subjects and limits cannot change any
+more. This cannot be undone. Retention deletes nothing, but the stream can be deleted.
+
+With --replicas, the cluster copies or removes replicas while clients publish and read. The
+command waits for it. Ctrl-C ends the command, but not the change.
+
+With --partitions, the stream gets more partitions; it can never have fewer again. Records
+that are stored stay where they are. But a key can belong to another partition from then on:
+its old and new records are then in two partitions, and a reader can get the new ones first.
+Within a partition, the order is kept. So add partitions while readers have nothing left to
+read, or if the order of a key across the change does not matter.
+
+With --tier-after or --tier-bytes, old records move to the object store of the nodes; none
+for both ends that.`,
+		Example: "  tidewire stream edit orders --max-age 30d\n  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'\n" +
+			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
+		Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			with := &adminv1.Stream{Name: args[0], KeepLatest: uint32(min(latest, math.MaxUint32)), Retention: &adminv1.Retention{MaxBytes: uint64(maxBytes), MaxRecords: maxRecords}}
+			if maxAge.Age > 0 {
+				with.Retention.MaxAge = durationpb.New(time.Duration(maxAge.Age))
+			}
+			with.IdWindow = ids.value()
+			mask := &fieldmaskpb.FieldMask{}
+			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records",
+				"keep-latest": "keep_latest", "add-subject": "subjects", "remove-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
+				"tier-after": "tiering", "tier-bytes": "tiering", "id-window": "id_window"} {
+				if c.Flags().Changed(flag) && !slices.Contains(mask.Paths, path) {
+					mask.Paths = append(mask.Paths, path)
+				}
+			}
+			if with.Sealed = seal; seal {
+				mask.Paths = append(mask.Paths, "sealed")
+			}
+			if len(mask.Paths) == 0 {
+				return cli.Usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --id-window, --add-subject, --remove-subject, --seal, --tier-after, --tier-bytes, --replicas or --partitions"))
+			}
+			if err := spread.check(c); err != nil {
+				return cli.Usage(c, err)
+			}
+			with.Replicas, with.Partitions = uint32(spread.replicas), uint32(spread.partitions)
+			for _, s := range subjects {
+				if err := wire.ValidFilter(s); err != nil {
+					return cli.Usage(c, err)
+				}
+			}
+			var now *adminv1.Stream
+			failed := "stream " + args[0] + " was not changed"
+			err := cn.Admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+				got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: args[0]})
+				if err == nil {
+					now = got.Stream
+				}
+				return err
+			})
+			if err != nil {
+				return streamops.NoStream(c.Context(), cn, failed, args[0], err)
+			}
+			with.Tiering = tiers.merge(c, now.Tiering)
+			with.Etag, with.Subjects = now.Etag, cli.Union(now.Subjects, subjects) // with the etag, the update fails if the stream has changed since
+			if with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed); err != nil {
+				return cli.Usage(c, err)
+			}
+			if seal && !now.Sealed {
+				if err := cn.Confirm(c, now.Name, fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name), yes); err != nil {
+					return err
+				}
+			}
+			if c.Flags().Changed("keep-latest") && with.KeepLatest < now.KeepLatest && latest > 0 {
+				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", impact.NewestOfKey(with.KeepLatest), now.Name)
+				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
+					return err
+				}
+			}
+			if impact.Lowers(mask, now.Retention, with.Retention) {
+				if err := confirmLoss(cn, c, now, with.Retention, yes); err != nil {
+					return err
+				}
+			}
+			before, change := now, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
+			if err := spread.confirm(c, cn, now, change, yes); err != nil {
+				return err
+			}
+			change.RequestId = rand.Text()
+			err = cn.Admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+				got, err := s.UpdateStream(ctx, change)
+				if err != nil {
+					return err
+				}
+				now = withPartitions(ctx, s, got.Stream)
+				return nil
+			})
+			if err == nil && spread.replicas > 0 {
+				err = spread.follow(c.Context(), cn, before)
+			}
+			if err != nil {
+				return err
+			}
+			return v.Print(streamops.AdminJSON(now), func() {
+				st := streamops.FromAdmin(now)
+				in := ""
+				if spread.replicas+spread.partitions > 0 {
+					in = " in " + spreadOver(&st)
+				}
+				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest)+streamops.UntilFinished(now.RemovesFinished),
+					tierText(now.Tiering, "; ")+idWindowText(now.IdWindow.AsDuration().Seconds(), "; "))
+				if now.Sealed {
+					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")
+				}
+			})
+		},
+	}
+	cn = a.Connection(c)
+	f := c.Flags()
+	f.Var(&maxAge, "max-age", "how long the stream keeps records: 36h, 7d, 2w; none: for ever")
+	f.Var(&maxBytes, "max-bytes", "each partition keeps at least the newest `BYTES`; 0: all")
+	f.Uint64Var(&maxRecords, "max-records", 0, "each partition keeps at least the newest `N` records; 0: all")
+	f.Uint64Var(&latest, "keep-latest", 0, "keep the newest `N` records of each key; only for a stream that keeps the newest already")
+	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
+	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
+	f.BoolVar(&seal, "seal", false, "take no more records, for ever")
+	tiers.flags(c)
+	ids.flag(c)
+	spread.flags(c)
+	a.ProgressFlags(c)
+	yes.Flag(c)
+	cn.CompleteStreams(c)
+	v = a.View(c, streamops.StreamJSON{})
+	return c
+}
+
+// confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at present,
+// confirmLoss asks only on a protected context, because the limits will delete later records too.
+func confirmLoss(cn *cli.Connection, c *cobra.Command, st *adminv1.Stream, keep *adminv1.Retention, yes cli.Answer) error {
+	gone, err := streamops.Loses(c.Context(), cn, st, keep)
+	if err != nil {
+		return err
+	}
+	if !gone.Nothing() {
+		fmt.Fprint(cn.App.Err, gone.Text(st.Name))
+	} else if yes == "" {
+		if protected, err := cn.Protected(c.Context()); err != nil || protected == "" {
+			return err
+		}
+	}
+	return cn.Confirm(c, st.Name, fmt.Sprintf("Lower the limits of stream %s? This permanently deletes the records beyond them.", st.Name), yes)
+}
+
+// withoutSubjects returns the filters of a stream that stay if removed go.
+func withoutSubjects(stream string, subjects, removed []string) ([]string, error) {
+	for _, s := range removed {
+		if !slices.Contains(subjects, s) {
+			return nil, fmt.Errorf("stream %s has no filter %s to remove: it captures %s", stream, s, strings.Join(subjects, " and "))
+		}
+	}
+	left := slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(removed, s) })
+	if len(left) == 0 {
+		return nil, fmt.Errorf("stream %s would capture nothing: give it another subject with --add-subject, or use --seal", stream)
+	}
+	return left, nil
+}
+
+// withPartitions asks for the state of st's partitions, which answers to changes do not have.
+func withPartitions(ctx context.Context, s adminv1.StreamServiceClient, st *adminv1.Stream) *adminv1.Stream {
+	got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.Id})
+	if err != nil {
+		return st // the change is made all the same
+	}
+	return got.Stream
+}

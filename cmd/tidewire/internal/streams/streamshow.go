@@ -1,0 +1,159 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func streamShowCommand(a *cli.App) *cobra.Command {
+	var v *cli.View
+	var cn *cli.Connection
+	c := &cobra.Command{
+		Use:     "show NAME",
+		Aliases: []string{"info"},
+		Short:   "Show a stream and its partitions",
+		Long: `Show a stream and its partitions: the offsets, the leader and the replicas of each. A
+replica "lacks" the records that the leader has and the replica has not stored yet.`,
+		Example: "  tidewire stream show orders\n  tidewire stream show orders --json | jq .records",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
+				first, cancel := context.WithTimeout(ctx, cn.Timeout/4)
+				defer cancel()
+				st, err := cl.Stream(first, args[0])
+				if err != nil && !errors.Is(err, client.ErrUnknownStream) {
+					if known, ok := known(ctx, cn, args[0]); ok {
+						st, err = known, nil
+					}
+				}
+				if err != nil {
+					return streamops.NoStream(c.Context(), cn, "cannot show stream "+args[0], args[0], err)
+				}
+				a.WarnUnreachable(cl)
+				j := streamops.ToJSON(&st)
+				streamops.AddDetails(c.Context(), cn, &j)
+				if st.Replicas > 1 {
+					addErasures(c.Context(), cn, &j)
+				}
+				return v.Print(j, func() { showStream(a, &st, &j, v.Wide()) })
+			})
+		},
+	}
+	cn = a.Connection(c)
+	cn.CompleteStreams(c)
+	v = a.View(c, streamops.StreamJSON{})
+	return c
+}
+
+// known asks the admin API for a stream. That works even if a partition has no leader.
+func known(ctx context.Context, cn *cli.Connection, name string) (st client.Stream, ok bool) {
+	err := cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name})
+		if err == nil {
+			st = streamops.FromAdmin(got.Stream)
+		}
+		return err
+	})
+	return st, err == nil
+}
+
+// addErasures asks for unfinished erasures. It leaves st as it is if the node does not answer, or is too old.
+func addErasures(ctx context.Context, cn *cli.Connection, st *streamops.StreamJSON) {
+	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: st.Name})
+		for _, e := range got.GetErasures() {
+			if began := e.GetBeginTime(); began != nil && (st.ErasingSince == nil || began.AsTime().Before(*st.ErasingSince)) {
+				st.ErasingSince = prose.TimeOf(began.AsTime())
+			}
+			for _, r := range e.Replicas {
+				if !slices.Contains(st.Erasing, r.Node) {
+					st.Erasing = append(st.Erasing, r.Node)
+				}
+			}
+		}
+		slices.Sort(st.Erasing)
+		return err
+	})
+}
+
+func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide bool) {
+	name := st.Name
+	if st.Deleted {
+		name += " (deleted; the node keeps its data for a grace time)"
+	}
+	facts := [][]string{
+		{"name", name},
+		{"captures", strings.Join(st.Subjects, " ")},
+		{"created", st.Created.UTC().Format(time.RFC3339)},
+		{"keeps", streamops.KeepsOf(st, j.KeepLatest) + streamops.UntilFinished(j.Finished)},
+		{"records", recordsOf(st)},
+		{"on disk", bytesOf(st)},
+		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
+	}
+	if len(j.Former) > 0 {
+		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
+	}
+	if j.IDWindow > 0 {
+		facts = append(facts, []string{"ids", idWindowText(j.IDWindow, "")})
+	}
+	if j.MirrorOf != "" {
+		facts = append(facts, []string{"mirror of", j.MirrorOf + "; it takes no publishes until `tidewire mirror promote`"})
+	}
+	if j.Sealed {
+		facts = append(facts, []string{"sealed", "it takes no more records, and its subjects and limits cannot change"})
+	}
+	if j.Restoring {
+		facts = append(facts, []string{"restoring", "from a backup; it takes no new records until that is done"})
+	}
+	if j.Tiering != nil {
+		facts = append(facts, []string{"object store", prose.Size(j.Archived) + tierText(j.Tiering, "; ")})
+	}
+	if text := j.ErasingText(); text != "" {
+		facts = append(facts, []string{"erasing", text})
+	}
+	a.Details(facts)
+	rows := [][]string{{"PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "ON DISK", "LEADER"}}
+	if st.Replicas > 1 {
+		rows[0] = append(rows[0], "REPLICAS")
+	}
+	if wide {
+		rows[0] = append(rows[0], "EPOCH")
+	}
+	for i, p := range st.Partitions {
+		leader := "none known"
+		if p.Leader != 0 {
+			leader = fmt.Sprintf("node %d %s", p.Leader, p.LeaderAddress)
+		}
+		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), prose.Count(p.HighWatermark - p.LogStart - p.Skipped),
+			prose.Size(p.Bytes), strings.TrimSpace(leader)}
+		if p.Leader == 0 {
+			row = []string{row[0], "?", "?", "?", "?", leader}
+		}
+		if st.Replicas > 1 {
+			var on []string
+			for _, r := range j.Partitions[i].Replicas {
+				on = append(on, r.Text())
+			}
+			row = append(row, strings.Join(on, ", "))
+		}
+		if wide {
+			row = append(row, strconv.FormatUint(p.Epoch, 10))
+		}
+		rows = append(rows, row)
+	}
+	fmt.Fprintln(a.Out)
+	a.Headed(rows)
+}
