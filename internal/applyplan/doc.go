@@ -16,8 +16,8 @@
 //	  shop:
 //	    publish_bytes: 1MiB
 //
-// The tables in fields.go have the keys. Parse, File.Text and Make all use them, so they agree on what a value means. Make returns no
-// step for the result of Export.
+// The tables in fields.go and in package streamsettings have the keys. Parse, File.Text and Make all use them, so they
+// agree on what a value means. Make returns no step for the result of Export.
 package applyplan
 
 import (
@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // Kind is a kind of thing that a file describes.
@@ -48,19 +49,9 @@ type File struct {
 	Quotas    []auth.Quota
 }
 
-// Stream has the settings of a stream. A limit of 0 means no limit.
-type Stream struct {
-	Name                 string
-	Subjects             []string // empty: Name and Name.>
-	Partitions, Replicas uint64   // 0: as the stream has, or the default for a new stream
-	MaxAge               time.Duration
-	MaxBytes, MaxRecords uint64
-	KeepLatest           uint64
-	IDWindow             time.Duration // 0: the usual two minutes
-	TierAfter            time.Duration
-	TierBytes            uint64
-	Sealed               bool
-}
+// Stream has the name, the subjects and the settings of a stream. Partitions or Replicas of 0 mean as many as the stream
+// has, or the default for a new one.
+type Stream struct{ *adminv1.Stream }
 
 // Filters returns the filters that the stream captures.
 func (s *Stream) Filters() []string {

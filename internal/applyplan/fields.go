@@ -1,15 +1,18 @@
 package applyplan
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,19 +27,38 @@ type field struct {
 }
 
 func (s *Stream) fields() []field {
-	return []field{
-		{key: "subjects", path: "subjects", list: true, set: s.addSubject, texts: s.Filters},
-		count("partitions", &s.Partitions, 1, wire.MaxPartitions).at("partitions"),
-		count("replicas", &s.Replicas, 1, wire.MaxReplicas).at("replicas"),
-		duration("max_age", &s.MaxAge, math.MaxInt64).at("retention.max_age"),
-		size("max_bytes", &s.MaxBytes).at("retention.max_bytes"),
-		count("max_records", &s.MaxRecords, 0, math.MaxUint64).at("retention.max_records"),
-		count("keep_latest", &s.KeepLatest, 0, wire.MaxKeepLatest).at("keep_latest"),
-		duration("id_window", &s.IDWindow, wire.MaxIDWindow).at("id_window"),
-		duration("tier_after", &s.TierAfter, math.MaxInt64).at("tiering"),
-		size("tier_bytes", &s.TierBytes).at("tiering"),
-		either("sealed", &s.Sealed, "false", "true").at("sealed"),
+	all := []field{{key: "subjects", path: "subjects", list: true, set: s.addSubject, texts: s.Filters}}
+	for _, setting := range streamsettings.All {
+		all = append(all, s.field(setting))
 	}
+	return all
+}
+
+func (s *Stream) field(setting streamsettings.Setting) (f field) {
+	n := setting.Get(s.Stream)
+	switch setting.Unit {
+	case streamsettings.Count:
+		f = count(setting.Key, &n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
+	case streamsettings.Bytes:
+		f = single(setting.Key, &n, parseBytes, bytesText)
+	case streamsettings.Duration:
+		f = single(setting.Key, &n, func(text string) (uint64, error) {
+			d, err := parseDuration(text, cmp.Or(time.Duration(setting.Most), math.MaxInt64))
+			if least := time.Duration(setting.Least); err == nil && d > 0 && d < least {
+				err = fmt.Errorf("%q is shorter than %s", text, durationText(least))
+			}
+			return uint64(d), err
+		}, func(n uint64) string { return durationText(time.Duration(n)) })
+	case streamsettings.Switch:
+		f = either(setting.Key, &n, 1, "false", "true")
+	}
+	parse := f.set
+	f.path, f.set = setting.Mask(), func(text string) error {
+		err := parse(text)
+		setting.Set(s.Stream, n)
+		return err
+	}
+	return f
 }
 
 func (s *Stream) addSubject(filter string) error {
@@ -74,14 +96,14 @@ func (c *Consumer) fields() []field {
 		return all
 	}}
 	return []field{
-		either("kind", &c.Queue, "positions", "queue"),
+		either("kind", &c.Queue, true, "positions", "queue"),
 		word("filter", &c.Filter, validFilter),
 		ackWait,
 		count("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
 		backoff,
 		word("dead_letter", &c.DeadLetter, wire.ValidSubject),
 		duration("expire", &c.Expire, longestWait),
-		either("from", &c.FromNext, "first", "next"),
+		either("from", &c.FromNext, true, "first", "next"),
 	}
 }
 
@@ -108,11 +130,6 @@ func quotaFields(q *auth.Quota) (all []field) {
 			func(n uint64) string { return LimitText(l, n) }))
 	}
 	return all
-}
-
-func (f field) at(path string) field {
-	f.path = path
-	return f
 }
 
 // single returns a field with one value. The zero value is its default.
@@ -142,8 +159,6 @@ func count(key string, p *uint64, least, most uint64) field {
 		return n, err
 	}, countText)
 }
-
-func size(key string, p *uint64) field { return single(key, p, parseBytes, bytesText) }
 
 func duration(key string, p *time.Duration, most time.Duration) field {
 	return single(key, p, func(s string) (time.Duration, error) { return parseDuration(s, most) }, durationText)
@@ -176,17 +191,20 @@ func word(key string, p *string, valid func(string) error) field {
 	return single(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
 }
 
-// either returns a field that has one of two words. The first one is its default.
-func either(key string, p *bool, off, on string) field {
-	f := single(key, p, func(s string) (bool, error) {
-		if value, ok := config.ParseBool(s); ok && on == "true" {
+// either returns a field that has one of two words. The word off is its default, and the word on stands for value.
+func either[T comparable](key string, p *T, value T, off, on string) field {
+	f := single(key, p, func(s string) (zero T, _ error) {
+		if b, ok := config.ParseBool(s); ok && on == "true" {
+			s = strconv.FormatBool(b)
+		}
+		switch {
+		case strings.EqualFold(s, on):
 			return value, nil
+		case strings.EqualFold(s, off):
+			return zero, nil
 		}
-		if !strings.EqualFold(s, off) && !strings.EqualFold(s, on) {
-			return false, fmt.Errorf("%q is neither %s nor %s", s, off, on)
-		}
-		return strings.EqualFold(s, on), nil
-	}, func(bool) string { return on })
+		return zero, fmt.Errorf("%q is neither %s nor %s", s, off, on)
+	}, func(T) string { return on })
 	f.unset = off
 	return f
 }

@@ -152,13 +152,13 @@ func (p *planner) consumersIn(stream string) (names []string) {
 	return names
 }
 
-func (p *planner) changeStream(st *adminv1.Stream, s Stream) Step {
-	has := streamOf(st)
+func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
+	has, s := Stream{st}, Stream{want.message()}
 	s.Partitions, s.Replicas = cmp.Or(s.Partitions, has.Partitions), cmp.Or(s.Replicas, has.Replicas)
 	if slices.Equal(slices.Sorted(slices.Values(s.Filters())), slices.Sorted(slices.Values(has.Subjects))) {
 		s.Subjects = has.Subjects
 	}
-	step := Step{Action: Change, Thing: Thing{KindStream, s.Name}, Stream: s.message(), OldStream: st}
+	step := Step{Action: Change, Thing: Thing{KindStream, s.Name}, Stream: s.Stream, OldStream: st}
 	step.Differences, step.Mask = compare(has.fields(), s.fields())
 	step.Stream.Etag = st.Etag
 	const anew = "create another stream, and copy the records there"

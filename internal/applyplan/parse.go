@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/spelling"
 	"github.com/tidewire/tidewire/internal/yamlfile"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -173,16 +174,14 @@ func describe(n ast.Node) string {
 }
 
 func (r *reader) stream(name string, n ast.Node) error {
-	s := Stream{Name: name}
+	s := Stream{&adminv1.Stream{Name: name}}
+	usual := s.Filters()
 	r.settings(n, "stream "+name, s.fields())
-	if slices.Equal(s.Subjects, (&Stream{Name: name}).Filters()) {
+	if slices.Equal(s.Subjects, usual) {
 		s.Subjects = nil
 	}
 	r.file.Streams = append(r.file.Streams, s)
-	if s.IDWindow > 0 && s.IDWindow < wire.MinIDWindow {
-		return errors.New("id_window is below 2m, for which every stream remembers ids")
-	}
-	if s.KeepLatest > 0 && (s.TierAfter > 0 || s.TierBytes > 0) {
+	if s.KeepLatest > 0 && s.Tiering != nil {
 		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
 	}
 	return cmp.Or(creds.NoTokenInStream(name, s.Subjects), wire.ValidStreamName(name))

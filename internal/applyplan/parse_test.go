@@ -95,6 +95,7 @@ func TestMistakes(t *testing.T) {
 		"streams: {a: {max_age: 7}}":                     "has no unit",
 		"streams: {a: {max_age: 1us}}":                   "whole milliseconds",
 		"streams: {a: {max_records: 500.000}}":           "may mean 500000 or 500",
+		"streams: {a: {id_window: 1m}}":                  "shorter than 2m",
 		"streams: {a: {partitions: 0}}":                  "0 is not 1 to",
 		"streams: {a: {subjects: []}}":                   "has no value",
 		"streams:\n  a:\n    subjects: a, b":             "write a list of subjects as [a, b]",

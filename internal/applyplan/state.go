@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -41,9 +41,8 @@ func Export(now *State) (f *File, notes []string) {
 			notes = append(notes, fmt.Sprintf("stream %s is left out: %s", st.Name, why))
 			continue
 		}
-		s := streamOf(st)
-		f.Streams = append(f.Streams, s)
-		if st.KafkaCompactDelete && s.MaxAge == 0 && s.MaxBytes == 0 && s.MaxRecords == 0 { // a limit implies this policy
+		f.Streams = append(f.Streams, Stream{st})
+		if st.KafkaCompactDelete && proto.Size(st.Retention) == 0 { // a limit implies this policy
 			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
 		}
 	}
@@ -117,24 +116,11 @@ func (f *File) Reads(st *adminv1.Stream) bool {
 	return slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return overlap(subjects, c.Filter) })
 }
 
-func streamOf(st *adminv1.Stream) Stream {
-	return Stream{Name: st.Name, Subjects: st.Subjects, Partitions: uint64(st.Partitions), Replicas: uint64(st.Replicas),
-		MaxAge: st.Retention.GetMaxAge().AsDuration(), MaxBytes: st.Retention.GetMaxBytes(), MaxRecords: st.Retention.GetMaxRecords(),
-		KeepLatest: uint64(st.KeepLatest), IDWindow: st.IdWindow.AsDuration(), TierAfter: st.Tiering.GetAfter().AsDuration(), TierBytes: st.Tiering.GetLocalBytes(), Sealed: st.Sealed}
-}
-
-// message converts a stream for the admin API.
+// message returns a copy of the stream for a request, with only what a file describes.
 func (s *Stream) message() *adminv1.Stream {
-	limit := func(d time.Duration) *durationpb.Duration {
-		if d == 0 {
-			return nil
-		}
-		return durationpb.New(d)
-	}
-	st := &adminv1.Stream{Name: s.Name, Subjects: s.Filters(), Partitions: uint32(s.Partitions), Replicas: uint32(s.Replicas), KeepLatest: uint32(s.KeepLatest),
-		Retention: &adminv1.Retention{MaxAge: limit(s.MaxAge), MaxBytes: s.MaxBytes, MaxRecords: s.MaxRecords}, IdWindow: limit(s.IDWindow), Sealed: s.Sealed}
-	if s.TierAfter > 0 || s.TierBytes > 0 {
-		st.Tiering = &adminv1.Tiering{After: limit(s.TierAfter), LocalBytes: s.TierBytes}
+	st := &adminv1.Stream{Name: s.Name, Subjects: s.Filters(), Retention: new(adminv1.Retention)}
+	for _, setting := range streamsettings.All {
+		setting.Set(st, setting.Get(s.Stream))
 	}
 	return st
 }

@@ -48,8 +48,8 @@ var rooms = map[string][]string{
 	"internal/problem":      {},
 	"internal/units":        {},
 	"internal/localcluster": {"proto/admin/v1"},
-	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/importnames", "internal/kafkarecord"},
-	"internal/applyplan":    {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile"}, // of broker, only the parsers in broker/config
+	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/importnames", "internal/kafkarecord", "internal/streamsettings"},
+	"internal/applyplan":    {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile", "internal/streamsettings"}, // of broker, only the parsers in broker/config
 	"internal/saved":        {"consumers", "proto/wire", "internal/importnames"},
 	"internal/yamlfile":     {},
 	"internal/impact":       {"client/go", "proto/admin/v1", "proto/wire"},
@@ -59,6 +59,8 @@ var rooms = map[string][]string{
 	"internal/capacity":     {"forecast", "proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
+
+	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

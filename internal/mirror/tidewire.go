@@ -13,6 +13,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -46,9 +47,15 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Stream{Origin: fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli()), Session: fmt.Sprint(epochs), Ranges: ranges,
-		Settings: &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects, Retention: st.Retention, KeepLatest: st.KeepLatest,
-			IdWindow: st.IdWindow, NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete, Sealed: st.Sealed}}, nil
+	settings := &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects,
+		NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete}
+	for _, setting := range streamsettings.All {
+		if !setting.Local {
+			setting.Set(settings, setting.Get(st))
+		}
+	}
+	origin := fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli())
+	return &Stream{Origin: origin, Session: fmt.Sprint(epochs), Ranges: ranges, Settings: settings}, nil
 }
 
 // register tells a Tidewire source where its records are copied to. After a failure, the next round tries again.

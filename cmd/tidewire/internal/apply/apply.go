@@ -15,9 +15,10 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 )
 
-const applyLong = `Make the streams, consumers, queues, rules and quotas of a cluster match a YAML file.
+var applyLong = `Make the streams, consumers, queues, rules and quotas of a cluster match a YAML file.
 tidewire export writes such a file. Each section may be missing:
 
   streams:
@@ -34,8 +35,7 @@ tidewire export writes such a file. Each section may be missing:
     shop:
       publish_bytes: 1MiB
 
-A stream has the keys subjects, partitions, replicas, max_age, max_bytes, max_records,
-keep_latest, id_window, tier_after, tier_bytes and sealed. A consumer has filter, expire and from (first
+A stream has the keys ` + streamKeys() + `. A consumer has filter, expire and from (first
 or next). With kind: queue, it also has ack_wait, max_deliveries, backoff and dead_letter. A
 quota has the limits of tidewire quota set. A missing key means its default, but a stream
 keeps its partitions and replicas.
@@ -43,6 +43,16 @@ keeps its partitions and replicas.
 The command checks the whole file before it changes anything, and asks before any loss. It
 removes what the file lacks only with --prune, and only for the sections that the file has.
 If it fails or is interrupted, run it again: it makes the changes that are left.`
+
+// streamKeys lists the keys of a stream, in two lines.
+func streamKeys() string {
+	keys := []string{"subjects"}
+	for _, s := range streamsettings.All {
+		keys = append(keys, s.Key)
+	}
+	half, last := (len(keys)+1)/2, len(keys)-1
+	return strings.Join(keys[:half], ", ") + ",\n" + strings.Join(keys[half:last], ", ") + " and " + keys[last]
+}
 
 // appliedJSON is the result of apply.
 type appliedJSON struct {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -76,8 +77,10 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applypla
 	open := proto.CloneOf(s.Stream)
 	open.Sealed = false // only an update can seal a stream
 	made, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
-	if err == nil && open.IdWindow != nil && made.Stream.IdWindow == nil { // an older node ignores the field, also in the check
-		return nil, status.Error(codes.FailedPrecondition, "the node is too old for id_window: upgrade all nodes first")
+	for _, setting := range streamsettings.All { // an older node ignores a field that it does not know, also in the check
+		if err == nil && setting.Get(open) != 0 && setting.Get(made.Stream) == 0 {
+			return nil, status.Errorf(codes.FailedPrecondition, "the node is too old for %s: upgrade all nodes first", setting.Key)
+		}
 	}
 	if err == nil && s.Stream.Sealed && !check {
 		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})

@@ -93,9 +93,9 @@ func FromAdmin(s *adminv1.Stream) client.Stream {
 func AdminJSON(s *adminv1.Stream) StreamJSON {
 	st := FromAdmin(s)
 	out := ToJSON(&st)
-	out.KeepLatest, out.Sealed, out.Former = s.KeepLatest, s.Sealed, s.FormerSubjects
+	out.Sealed, out.Former = s.Sealed, s.FormerSubjects
 	out.SetTiering(s)
-	out.SetIDWindow(s)
+	out.SetSettings(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
 		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())
@@ -103,8 +103,18 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 	return out
 }
 
-func (j *StreamJSON) SetIDWindow(s *adminv1.Stream) {
+// SetSettings fills in the settings that only the admin API tells. s may be nil.
+func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
+	j.KeepLatest = s.GetKeepLatest()
 	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
+}
+
+// SettingFacts returns a label and a sentence for each setting that is set, except for retention and tiering.
+func (j *StreamJSON) SettingFacts() (facts [][]string) {
+	if window := time.Duration(j.IDWindow * float64(time.Second)); window > 0 {
+		facts = append(facts, []string{"ids", "it remembers ids for " + prose.Duration(window)})
+	}
+	return facts
 }
 
 // AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It leaves st as it is if the
@@ -112,13 +122,13 @@ func (j *StreamJSON) SetIDWindow(s *adminv1.Stream) {
 func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
 	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
-		st.KeepLatest, st.Restoring = got.GetStream().GetKeepLatest(), got.GetStream().GetRestoring()
+		st.Restoring = got.GetStream().GetRestoring()
 		st.Sealed, st.Former, st.Finished = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects(), got.GetStream().GetRemovesFinished()
 		if m := got.GetStream().GetMirror(); m != nil {
 			st.MirrorOf, st.Restoring = m.Source, false
 		}
 		st.SetTiering(got.GetStream())
-		st.SetIDWindow(got.GetStream())
+		st.SetSettings(got.GetStream())
 		for i, p := range got.GetStream().GetPartitionStates() {
 			if i >= len(st.Partitions) || st.Replicas < 2 {
 				break
@@ -161,6 +171,7 @@ func (r *ReplicaJSON) Text() string {
 	return node
 }
 
+// SetTiering fills in which records move to the object store, and how much is there. s may be nil.
 func (j *StreamJSON) SetTiering(s *adminv1.Stream) {
 	j.Tiering = s.GetTiering()
 	j.TierAfter, j.TierBytes, j.Archived = j.Tiering.GetAfter().AsDuration().Seconds(), j.Tiering.GetLocalBytes(), 0

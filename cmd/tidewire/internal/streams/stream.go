@@ -92,8 +92,8 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 	described := described(ctx, cn)
 	for i := range streams {
 		st := streamops.ToJSON(&streams[i])
-		st.KeepLatest, st.Finished = described[st.ID].GetKeepLatest(), described[st.ID].GetRemovesFinished()
-		st.SetIDWindow(described[st.ID])
+		st.Finished = described[st.ID].GetRemovesFinished()
+		st.SetSettings(described[st.ID])
 		out = append(out, st)
 	}
 	return v.Print(out, func() {

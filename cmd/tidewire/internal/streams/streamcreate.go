@@ -5,25 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func streamCreateCommand(a *cli.App) *cobra.Command {
 	var cfg client.StreamConfig
-	var maxAge cli.Age
-	var maxBytes cli.ByteCount
-	var tiers tierFlags
-	var ids idWindow
+	var settings settingFlags
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -52,6 +52,9 @@ in their setting tiering.store. Clients read them as before, and the limits coun
   tidewire stream create scratch --replicas 1   # on one node: lost if its disk is lost`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			value := func(key string) uint64 { return settings.of(key).value }
+			cfg.Partitions, cfg.Replicas, cfg.KeepLatest = int(value("partitions")), int(value("replicas")), int(value("keep_latest"))
+			cfg.MaxAge, cfg.MaxBytes, cfg.MaxRecords = time.Duration(value("max_age")), value("max_bytes"), value("max_records")
 			if c.Flags().Changed("partitions") && cfg.Partitions < 1 {
 				return cli.Usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
 			}
@@ -61,7 +64,7 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 			if c.Flags().Changed("keep-latest") && (cfg.KeepLatest < 1 || cfg.KeepLatest > wire.MaxKeepLatest) {
 				return cli.Usage(c, fmt.Errorf("--keep-latest %d is not 1 to %d", cfg.KeepLatest, wire.MaxKeepLatest))
 			}
-			if t := tiers.merge(c, nil); cfg.KeepLatest > 0 && (t.After != nil || t.LocalBytes > 0) {
+			if cfg.KeepLatest > 0 && (value("tier_after") > 0 || value("tier_bytes") > 0) {
 				return cli.Usage(c, errors.New("--keep-latest excludes --tier-after and --tier-bytes: the newest records of each key have to stay on the nodes"))
 			}
 			if err := cmp.Or(creds.NoTokenInStream(args[0], cfg.Subjects), wire.ValidStreamName(args[0])); err != nil {
@@ -75,14 +78,11 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 					fmt.Fprintf(a.Err, "%s is one subject, with its comma; for several, repeat --subject\n", prose.QuoteArg(f))
 				}
 			}
-			cfg.Name, cfg.MaxAge, cfg.MaxBytes = args[0], time.Duration(maxAge), uint64(maxBytes)
+			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
 				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "stream")
 				if err == nil {
-					err = tiers.apply(ctx, c, cn, &j)
-				}
-				if err == nil {
-					err = ids.apply(ctx, c, cn, &j)
+					err = setRemaining(ctx, cn, settings, &j)
 				}
 				if err != nil {
 					return err
@@ -90,7 +90,7 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 				return v.Print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
 					fmt.Fprintf(a.Out, "stream %s %scaptures %s in %s and keeps %s\n", st.Name, there, strings.Join(st.Subjects, " and "),
-						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest)+tierText(j.Tiering, "; ")+idWindowText(j.IDWindow, "; "))
+						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest)+settingsText(&j))
 				})
 			})
 		},
@@ -98,16 +98,30 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 	cn = a.Connection(c)
 	f := c.Flags()
 	f.StringArrayVar(&cfg.Subjects, "subject", nil, "`FILTER` of subjects that the stream captures; repeatable (default NAME and NAME.>)")
-	f.IntVar(&cfg.Partitions, "partitions", 1, "number of partitions; the key of a record selects its partition")
-	f.IntVar(&cfg.Replicas, "replicas", 0, "number of nodes that store each partition (default 3, or all nodes if there are fewer)")
-	f.Var(&maxAge, "max-age", "how long the stream keeps records: 36h, 7d, 2w (default for ever)")
-	f.Var(&maxBytes, "max-bytes", "each partition keeps at least the newest `BYTES`: 500MB, 10GiB (default all)")
-	f.IntVar(&cfg.KeepLatest, "keep-latest", 0, "keep only the newest `N` records of each key, at most 64 (default all)")
-	f.Uint64Var(&cfg.MaxRecords, "max-records", 0, "each partition keeps at least the newest `N` records (default all)")
-	tiers.flags(c)
-	ids.flag(c)
+	settings = addSettingFlags(c, true)
 	v = a.View(c, streamops.StreamJSON{})
 	return c
+}
+
+// setRemaining gives a new stream the settings that the native protocol cannot set.
+func setRemaining(ctx context.Context, cn *cli.Connection, settings settingFlags, j *streamops.StreamJSON) error {
+	settings = slices.DeleteFunc(slices.Clone(settings), func(f *settingFlag) bool { return f.Native || !f.given })
+	if len(settings) == 0 {
+		return nil
+	}
+	var flags []string
+	for _, f := range settings {
+		flags = append(flags, "--"+f.Flag())
+	}
+	with := &adminv1.Stream{Name: j.Name}
+	change := &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: &fieldmaskpb.FieldMask{Paths: settings.applyTo(with)}}
+	failed := "stream " + j.Name + " exists, but does not have this " + strings.Join(flags, " and ")
+	return cn.Admin(ctx, failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.UpdateStream(ctx, change)
+		j.SetSettings(got.GetStream())
+		j.SetTiering(got.GetStream())
+		return err
+	})
 }
 
 // spreadOver says how many partitions a stream has, and on how many nodes.

@@ -3,15 +3,12 @@ package streams
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -21,27 +18,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// limitAge is an age that may also be "none" or 0, which means no limit.
-type limitAge struct{ cli.Age }
-
-func (a *limitAge) Set(s string) error {
-	if s == "none" || s == "0" {
-		a.Age = 0
-		return nil
-	}
-	return a.Age.Set(s)
-}
-
 func streamEditCommand(a *cli.App) *cobra.Command {
-	var maxAge limitAge
-	var maxBytes cli.ByteCount
-	var maxRecords uint64
-	var latest uint64
+	var settings settingFlags
 	var subjects, removed []string
-	var seal bool
 	var spread spread
-	var tiers tierFlags
-	var ids idWindow
 	var yes cli.Answer
 	var v *cli.View
 	var cn *cli.Connection
@@ -76,29 +56,20 @@ for both ends that.`,
 			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			with := &adminv1.Stream{Name: args[0], KeepLatest: uint32(min(latest, math.MaxUint32)), Retention: &adminv1.Retention{MaxBytes: uint64(maxBytes), MaxRecords: maxRecords}}
-			if maxAge.Age > 0 {
-				with.Retention.MaxAge = durationpb.New(time.Duration(maxAge.Age))
-			}
-			with.IdWindow = ids.value()
-			mask := &fieldmaskpb.FieldMask{}
-			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records",
-				"keep-latest": "keep_latest", "add-subject": "subjects", "remove-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
-				"tier-after": "tiering", "tier-bytes": "tiering", "id-window": "id_window"} {
-				if c.Flags().Changed(flag) && !slices.Contains(mask.Paths, path) {
-					mask.Paths = append(mask.Paths, path)
-				}
-			}
-			if with.Sealed = seal; seal {
-				mask.Paths = append(mask.Paths, "sealed")
+			with := &adminv1.Stream{Name: args[0], Retention: new(adminv1.Retention)}
+			seal := settings.of("sealed")
+			seal.given = seal.value != 0 // --seal=false asks for no change
+			mask := &fieldmaskpb.FieldMask{Paths: settings.applyTo(with)}
+			if len(subjects)+len(removed) > 0 {
+				mask.Paths = append(mask.Paths, "subjects")
 			}
 			if len(mask.Paths) == 0 {
-				return cli.Usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --id-window, --add-subject, --remove-subject, --seal, --tier-after, --tier-bytes, --replicas or --partitions"))
+				return cli.Usage(c, nothingToChange(settings))
 			}
+			spread.replicas, spread.partitions = settings.of("replicas").value, settings.of("partitions").value
 			if err := spread.check(c); err != nil {
 				return cli.Usage(c, err)
 			}
-			with.Replicas, with.Partitions = uint32(spread.replicas), uint32(spread.partitions)
 			for _, s := range subjects {
 				if err := wire.ValidFilter(s); err != nil {
 					return cli.Usage(c, err)
@@ -116,17 +87,18 @@ for both ends that.`,
 			if err != nil {
 				return streamops.NoStream(c.Context(), cn, failed, args[0], err)
 			}
-			with.Tiering = tiers.merge(c, now.Tiering)
+			with.Tiering = proto.CloneOf(now.Tiering) // an update replaces all of it
+			settings.applyTo(with)
 			with.Etag, with.Subjects = now.Etag, cli.Union(now.Subjects, subjects) // with the etag, the update fails if the stream has changed since
 			if with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed); err != nil {
 				return cli.Usage(c, err)
 			}
-			if seal && !now.Sealed {
+			if with.Sealed && !now.Sealed {
 				if err := cn.Confirm(c, now.Name, fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name), yes); err != nil {
 					return err
 				}
 			}
-			if c.Flags().Changed("keep-latest") && with.KeepLatest < now.KeepLatest && latest > 0 {
+			if with.KeepLatest > 0 && with.KeepLatest < now.KeepLatest {
 				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", impact.NewestOfKey(with.KeepLatest), now.Name)
 				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
 					return err
@@ -156,14 +128,15 @@ for both ends that.`,
 			if err != nil {
 				return err
 			}
-			return v.Print(streamops.AdminJSON(now), func() {
+			j := streamops.AdminJSON(now)
+			return v.Print(j, func() {
 				st := streamops.FromAdmin(now)
 				in := ""
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
 				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest)+streamops.UntilFinished(now.RemovesFinished),
-					tierText(now.Tiering, "; ")+idWindowText(now.IdWindow.AsDuration().Seconds(), "; "))
+					settingsText(&j))
 				if now.Sealed {
 					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")
 				}
@@ -172,21 +145,27 @@ for both ends that.`,
 	}
 	cn = a.Connection(c)
 	f := c.Flags()
-	f.Var(&maxAge, "max-age", "how long the stream keeps records: 36h, 7d, 2w; none: for ever")
-	f.Var(&maxBytes, "max-bytes", "each partition keeps at least the newest `BYTES`; 0: all")
-	f.Uint64Var(&maxRecords, "max-records", 0, "each partition keeps at least the newest `N` records; 0: all")
-	f.Uint64Var(&latest, "keep-latest", 0, "keep the newest `N` records of each key; only for a stream that keeps the newest already")
+	settings = addSettingFlags(c, false)
 	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
 	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
-	f.BoolVar(&seal, "seal", false, "take no more records, for ever")
-	tiers.flags(c)
-	ids.flag(c)
-	spread.flags(c)
+	f.BoolVar(&spread.noWait, "no-wait", false, "do not wait until the replicas are copied: the cluster goes on by itself")
 	a.ProgressFlags(c)
 	yes.Flag(c)
 	cn.CompleteStreams(c)
 	v = a.View(c, streamops.StreamJSON{})
 	return c
+}
+
+// nothingToChange returns the error that lists the flags of stream edit, the limits first.
+func nothingToChange(settings settingFlags) error {
+	var limits []string
+	others := []string{"add-subject", "remove-subject", "seal", "tier-after", "tier-bytes", "replicas"}
+	for _, f := range settings {
+		if f.Key != "partitions" && !slices.Contains(others, f.Flag()) {
+			limits = append(limits, f.Flag())
+		}
+	}
+	return fmt.Errorf("nothing to change: give --%s or --partitions", strings.Join(append(limits, others...), ", --"))
 }
 
 // confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at present,

@@ -106,9 +106,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 	if len(j.Former) > 0 {
 		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
 	}
-	if j.IDWindow > 0 {
-		facts = append(facts, []string{"ids", idWindowText(j.IDWindow, "")})
-	}
+	facts = append(facts, j.SettingFacts()...)
 	if j.MirrorOf != "" {
 		facts = append(facts, []string{"mirror of", j.MirrorOf + "; it takes no publishes until `tidewire mirror promote`"})
 	}
@@ -156,4 +154,31 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 	}
 	fmt.Fprintln(a.Out)
 	a.Headed(rows)
+}
+
+// tierText says after separator which records move to the object store; "" for a stream without tiering.
+func tierText(t *adminv1.Tiering, separator string) string {
+	var when []string
+	if after := t.GetAfter().AsDuration(); after > 0 {
+		when = append(when, "after "+prose.Duration(after))
+	}
+	if t.GetLocalBytes() > 0 {
+		when = append(when, "if a partition has more than "+prose.Size(t.LocalBytes)+" on disk")
+	}
+	switch {
+	case t == nil:
+		return ""
+	case len(when) == 0:
+		return separator + "no more records move to the object store"
+	}
+	return separator + "old records move to the object store " + strings.Join(when, ", or ")
+}
+
+// settingsText ends the sentence about a new or changed stream.
+func settingsText(j *streamops.StreamJSON) string {
+	text := tierText(j.Tiering, "; ")
+	for _, fact := range j.SettingFacts() {
+		text += "; " + fact[1]
+	}
+	return text
 }

@@ -22,12 +22,6 @@ type spread struct {
 	noWait               bool
 }
 
-func (s *spread) flags(c *cobra.Command) {
-	c.Flags().Uint64Var(&s.replicas, "replicas", 0, "number of nodes that store each partition")
-	c.Flags().Uint64Var(&s.partitions, "partitions", 0, "number of partitions; it can only grow")
-	c.Flags().BoolVar(&s.noWait, "no-wait", false, "do not wait until the replicas are copied: the cluster goes on by itself")
-}
-
 // check refuses numbers that no stream can have.
 func (s *spread) check(c *cobra.Command) error {
 	switch {

@@ -1,0 +1,131 @@
+// Package streamsettings has the table of the settings of a stream. The table gives the flags of `stream create` and
+// `stream edit`, the keys of `apply` and `export`, their update masks, and what a mirror copies. A backup stores the
+// whole message of the admin API, so it needs no entry.
+//
+// The subjects are not in the table: they are a list, and each command changes it in its own way.
+package streamsettings
+
+import (
+	"cmp"
+	"math"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// All has the settings in the order in which `export` writes them.
+var All = []Setting{
+	{Key: "partitions", Least: 1, Most: wire.MaxPartitions, Default: 1, Native: true, Local: true,
+		Help:     "number of partitions; the key of a record selects its partition",
+		EditHelp: "number of partitions; it can only grow"},
+	{Key: "replicas", Least: 1, Most: wire.MaxReplicas, Native: true, Local: true,
+		Help:     "number of nodes that store each partition (default 3, or all nodes if there are fewer)",
+		EditHelp: "number of nodes that store each partition"},
+	{Key: "max_age", path: "retention.max_age", Unit: Duration, Native: true,
+		Help:     "how long the stream keeps records: 36h, 7d, 2w (default for ever)",
+		EditHelp: "how long the stream keeps records: 36h, 7d, 2w; none: for ever"},
+	{Key: "max_bytes", path: "retention.max_bytes", Unit: Bytes, Native: true,
+		Help:     "each partition keeps at least the newest `BYTES`: 500MB, 10GiB (default all)",
+		EditHelp: "each partition keeps at least the newest `BYTES`; 0: all"},
+	{Key: "max_records", path: "retention.max_records", Native: true,
+		Help:     "each partition keeps at least the newest `N` records (default all)",
+		EditHelp: "each partition keeps at least the newest `N` records; 0: all"},
+	{Key: "keep_latest", Most: wire.MaxKeepLatest, Native: true,
+		Help:     "keep only the newest `N` records of each key, at most 64 (default all)",
+		EditHelp: "keep the newest `N` records of each key; only for a stream that keeps the newest already"},
+	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow),
+		Help: "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m"},
+	{Key: "tier_after", path: "tiering.after", mask: "tiering", Unit: Duration, Local: true,
+		Help: "move older records to the object store: 24h, 7d; none: not for their age"},
+	{Key: "tier_bytes", path: "tiering.local_bytes", mask: "tiering", Unit: Bytes, Local: true,
+		Help: "move the oldest records if a partition has more `BYTES` on disk; 0: not for its size"},
+	{Key: "sealed", flag: "seal", Unit: Switch,
+		EditHelp: "take no more records, for ever"},
+}
+
+// Setting describes one setting. Its value is a number in its unit, and 0 means that it is not set.
+type Setting struct {
+	Key         string // in the file of apply
+	Unit        Unit
+	Least, Most uint64 // of a Count or a Duration; 0: no limit. A Duration may always be 0.
+	Default     uint64 // of the flag of stream create
+	Help        string // of the flag; empty: stream create has none
+	EditHelp    string // of the flag of stream edit; default: Help
+	Native      bool   // client.StreamConfig has it. stream create sets the others with an update.
+	Local       bool   // a mirror does not copy it from the settings of its source
+
+	path string // of the field in adminv1.Stream; default: Key
+	mask string // default: path
+	flag string // default: Key with hyphens
+}
+
+// Unit says what the value of a setting counts.
+type Unit int
+
+// The units.
+const (
+	Count Unit = iota
+	Bytes
+	Duration // nanoseconds
+	Switch   // 0 or 1
+)
+
+// Flag returns the name of the setting's flag.
+func (s Setting) Flag() string { return cmp.Or(s.flag, strings.ReplaceAll(s.Key, "_", "-")) }
+
+// Mask returns the path that an update names to change the setting. Settings with the same path change together.
+func (s Setting) Mask() string { return cmp.Or(s.mask, s.path, s.Key) }
+
+// Get returns the value of the setting in st.
+func (s Setting) Get(st *adminv1.Stream) uint64 {
+	m, field := s.find(st, protoreflect.Message.Get)
+	switch {
+	case !m.Has(field):
+		return 0
+	case s.Unit == Switch:
+		return 1
+	case s.Unit == Duration:
+		return uint64(m.Get(field).Message().Interface().(*durationpb.Duration).AsDuration())
+	}
+	return m.Get(field).Uint()
+}
+
+// Set changes the setting in st. A value that is too large for its field becomes the largest one that fits.
+func (s Setting) Set(st *adminv1.Stream, n uint64) {
+	if n == s.Get(st) { // an empty Tiering is not the same as none
+		return
+	}
+	m, field := s.find(st, protoreflect.Message.Mutable)
+	switch {
+	case n == 0:
+		m.Clear(field)
+	case s.Unit == Switch:
+		m.Set(field, protoreflect.ValueOfBool(true))
+	case s.Unit == Duration:
+		m.Set(field, protoreflect.ValueOfMessage(durationpb.New(time.Duration(n)).ProtoReflect()))
+	case field.Kind() == protoreflect.Uint32Kind:
+		m.Set(field, protoreflect.ValueOfUint32(uint32(min(n, math.MaxUint32))))
+	default:
+		m.Set(field, protoreflect.ValueOfUint64(n))
+	}
+}
+
+// getter is the method Get or Mutable of a message.
+type getter func(protoreflect.Message, protoreflect.FieldDescriptor) protoreflect.Value
+
+// find returns the field of the setting, and the message in st that has it.
+func (s Setting) find(st *adminv1.Stream, get getter) (m protoreflect.Message, field protoreflect.FieldDescriptor) {
+	m = st.ProtoReflect()
+	for name := range strings.SplitSeq(cmp.Or(s.path, s.Key), ".") {
+		if field != nil {
+			m = get(m, field).Message()
+		}
+		field = m.Descriptor().Fields().ByName(protoreflect.Name(name))
+	}
+	return m, field
+}
