@@ -4,37 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
-)
-
-// Formats of commands and snapshots. This version reads all of them.
-//
-//   - 1: create, delete and purge streams, reserve producer ids
-//   - 2: update and undelete streams, conditions, remembered requests
-//   - 3: purged streams whose data still exist, skipped ids
-//   - 4: nodes and replicas
-//   - 5: rules of access and tokens
-//   - 6: streams that keep the newest records of each key; consumers and ids of records in partitions
-//   - 7: replicas that move, nodes that leave, streams that get more partitions or other numbers of replicas
-//   - 8: streams that are being restored from a backup, notes on streams
-//   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
-//   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
-//   - 11: quotas, revoked certificates; what formats.go lists
-//   - 12: the autopilot, new partitions that are spread over zones
-//   - 13: streams that remember ids for longer; what formats.go lists
-//   - 14 to 16: what formats.go lists
-//
-// A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
-// express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
-// commands.
-const (
-	commandFormat = 17 // the newest
-	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
 type op string
@@ -148,48 +122,6 @@ type command struct {
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
 	uses      int     // the least format that the command gets, see Catalog.Use
-}
-
-// format returns the lowest format that can express the command.
-func (c *command) format() int {
-	format := max(opFormat[c.Op], c.uses)
-	if c.ETag != "" || c.Force || c.Request != nil {
-		format = max(format, 2)
-	}
-	if c.Create != nil && c.Create.Replicas != 1 {
-		format = max(format, 4)
-	}
-	if c.Create != nil && c.Create.KeepLatest != 0 {
-		format = max(format, 6)
-	}
-	if c.Update != nil && (c.Update.Replicas != nil || c.Update.Partitions != nil || c.Update.KeepLatest != nil) {
-		format = max(format, 7)
-	}
-	if c.Create != nil && (c.Create.Restoring || len(c.Create.Notes) > 0) || c.Update != nil && (c.Update.Restored || len(c.Update.Notes) > 0) {
-		format = max(format, 8)
-	}
-	if c.Create != nil && c.Create.Tiering != nil || c.Update != nil && c.Update.Tiering != nil {
-		format = max(format, FormatTiering)
-	}
-	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && (c.Update.Seal || c.Update.RemoveSubjects || len(c.Update.Former) > 0) {
-		format = max(format, FormatSeal)
-	}
-	if c.Create != nil && c.Create.Mirror != nil {
-		format = max(format, FormatMirror)
-	}
-	if c.Revoke != nil || slices.ContainsFunc(c.Rules, func(r auth.Rule) bool { return len(r.Filters()) > 1 }) {
-		format = max(format, FormatTeams)
-	}
-	if len(c.Down) > 0 {
-		format = max(format, formatDown)
-	}
-	if len(c.Zones) > 0 {
-		format = max(format, FormatAutopilot)
-	}
-	if c.Create != nil && c.Create.IDWindow != 0 || c.Update != nil && c.Update.IDWindow != nil {
-		format = max(format, FormatDelays)
-	}
-	return format
 }
 
 // concernsNodes reports whether the command can change State.Nodes, or where replicas shall be.

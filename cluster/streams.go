@@ -186,6 +186,57 @@ func (s *StreamSpec) validate() error {
 	return cmp.Or(validIDWindow(s.Name, s.IDWindow), s.Notes.validate(s.Name))
 }
 
+// StreamUpdate describes a change of a stream. Nil fields stay unchanged.
+type StreamUpdate struct {
+	Subjects  []string        `json:"subjects,omitempty"` // all that the stream is to capture; leaving one out needs format 10
+	Retention *wire.Retention `json:"retention,omitempty"`
+
+	// Since format 7.
+	Replicas   *uint8  `json:"replicas,omitempty"`
+	Partitions *uint32 `json:"partitions,omitempty"`  // only more than now. Most keys then go to another partition than before.
+	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream keeps the newest records of each key already
+
+	// Since format 8.
+	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring and Stream.Mirror
+	Notes    Notes    `json:"notes,omitempty"`    // to add or replace; empty ones are removed
+	Tiering  *Tiering `json:"tiering,omitempty"`
+
+	// Since format 10.
+	RemoveSubjects bool     `json:"remove_subjects,omitempty"` // Subjects may lack some of the stream's
+	Seal           bool     `json:"seal,omitempty"`            // sets Stream.Sealed, after the other changes
+	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
+
+	IDWindow *time.Duration `json:"id_window,omitempty"` // since format 13
+}
+
+// validate refuses values that are invalid in every catalog.
+func (u *StreamUpdate) validate(name string) error {
+	if u.Subjects != nil {
+		if err := validSubjects(name, u.Subjects); err != nil {
+			return err
+		}
+	}
+	if len(u.Former) > 0 {
+		if err := validSubjects(name, u.Former); err != nil {
+			return err
+		}
+	}
+	if u.IDWindow != nil {
+		if err := validIDWindow(name, *u.IDWindow); err != nil {
+			return err
+		}
+	}
+	switch {
+	case u.Replicas != nil && (*u.Replicas == 0 || *u.Replicas > wire.MaxReplicas):
+		return &StreamError{name, wire.MaxReplicas, fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas), ErrLimit}
+	case u.Partitions != nil && (*u.Partitions == 0 || *u.Partitions > MaxPartitions):
+		return &StreamError{name, MaxPartitions, fmt.Sprintf("cannot have %d partitions: use 1 to %d", *u.Partitions, MaxPartitions), ErrLimit}
+	case u.KeepLatest != nil && (*u.KeepLatest == 0 || *u.KeepLatest > wire.MaxKeepLatest):
+		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest), ErrLimit}
+	}
+	return u.Notes.validate(name)
+}
+
 func validIDWindow(name string, window time.Duration) error {
 	if window != 0 && (window < wire.MinIDWindow || window > wire.MaxIDWindow) {
 		return &StreamError{name, uint64(wire.MaxIDWindow.Milliseconds()), fmt.Sprintf("can remember ids for 2 minutes to 365 days, not for %s", window), ErrLimit}
