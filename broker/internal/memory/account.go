@@ -1,18 +1,28 @@
 package memory
 
-import "sync"
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
 
 // Account is what one holder, such as a connection, has taken from a budget. The more a holder has, the sooner it is refused:
 //
 //   - up to freeBytes it is never refused. The limit of connections bounds the sum.
 //   - up to a 64th of the budget it is refused if the budget is used up.
 //   - beyond that it is refused if three quarters are used. So a greedy client leaves room for the others.
+//
+// A client can have many accounts, so their sum is limited too; see For.
 type Account struct {
 	budget *Budget
 	whole  *Account // nil: it is not a part of another account
 	peer   bool
 
 	mu     sync.Mutex // guards the fields below; taken before that of whole
+	owner  string
 	held   int64
 	closed bool
 }
@@ -37,6 +47,7 @@ type need uint8
 
 const (
 	spare  need = iota // they only save time
+	shared             // see TakeShare
 	needed             // without them the client is refused
 	forced             // they are in use already
 )
@@ -46,6 +57,34 @@ func (a *Account) Take(bytes int64) error { return a.change(bytes, needed) }
 
 // TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of the budget.
 func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) == nil }
+
+// Await is Take, but waits for room until ctx ends. Error: *FullError.
+func (a *Account) Await(ctx context.Context, bytes int64) error { return a.await(ctx, bytes, needed) }
+
+func (a *Account) await(ctx context.Context, bytes int64, n need) error {
+	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+		err := a.change(bytes, n)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// TakeForRequest is Take for an account that has only one request. If the request would not fit into an idle node,
+// the error is TOO_LARGE, so that the client does not try again.
+func (a *Account) TakeForRequest(bytes int64) error {
+	err := a.Take(bytes)
+	if most := a.budget.Largest() / 16 * 15; err != nil && a.Held()+bytes > most { // a node is never quite idle
+		return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(most), Message: fmt.Sprintf(
+			"this request needs more than the %d bytes of memory that one request can get: split it, or raise memory.limit", most)}
+	}
+	return err
+}
 
 // Add counts bytes that cannot be refused. A negative number gives bytes back.
 func (a *Account) Add(bytes int64) { _ = a.change(bytes, forced) }
@@ -90,12 +129,17 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 		err = b.takeUpTo(bytes, b.limit/4)
 	case a.peer:
 		err = b.takeUpTo(bytes, 2*b.limit)
-	case a.held+bytes <= b.limit/64:
+	case a.exceedsShareLocked(bytes, n):
+		err = &FullError{Purpose: b.purpose, Limit: b.limit}
+	case a.held+bytes <= b.limit/64, n == shared:
 		err = b.Take(bytes)
 	default:
-		err = b.takeUpTo(bytes, b.limit/4*3)
+		err = b.takeUpTo(bytes, b.Largest())
 	}
 	if err == nil {
+		if a.whole == nil {
+			a.budget.owners.add(a.owner, rounded(a.held+bytes)-rounded(a.held))
+		}
 		a.held += bytes
 	}
 	return err

@@ -23,7 +23,7 @@ func (c *charge) set(of *ledger, owner string, bytes int64) error {
 	}
 	account := of.accounts[owner]
 	if account == nil {
-		account = of.budget.Open()
+		account = of.budget.Open().For(owner)
 	}
 	more := bytes
 	if owner == c.owner { // a member that joins again needs no room for both

@@ -1,6 +1,6 @@
 // Package memory decides whether a node has room for what a client wants it to keep. All protocols share its budgets.
 //
-// A caller takes bytes before it keeps them, and gives them back afterwards. Nothing here waits: if there is no room, the caller refuses
+// A caller takes bytes before it keeps them, and gives them back afterwards. If there is no room, the caller usually refuses
 // the client with the error. The sizes are estimates. All methods are safe for concurrent use.
 package memory
 
@@ -12,9 +12,10 @@ import (
 
 // Memory has the budgets of one node.
 type Memory struct {
-	State   Budget // what clients have open: conversations, subscriptions, consumers, calls
-	Transit Budget // messages that the node passes on for clients of gRPC, NATS and the console
-	Index   Budget // what the node knows of the subjects of streams, for clients of NATS
+	State    Budget // what clients have open: conversations, subscriptions, consumers, calls
+	Transit  Budget // messages that the node passes on for clients of gRPC, NATS and the console
+	Prefetch Budget // records that the node has read ahead for gRPC and HTTP readers
+	Index    Budget // what the node knows of the subjects of streams, for clients of NATS
 }
 
 // leastTransit has room for a few messages of the largest size.
@@ -23,9 +24,10 @@ const leastTransit = 8 << 20
 // New returns the budgets of a node that may use limit bytes.
 func New(limit int64) *Memory {
 	return &Memory{
-		State:   Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 8},
-		Transit: Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
-		Index:   Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
+		State:    Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 8},
+		Transit:  Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
+		Prefetch: Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
+		Index:    Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
 	}
 }
 
@@ -41,13 +43,14 @@ func Of(node any) *Memory {
 }
 
 // Budgets returns all budgets.
-func (m *Memory) Budgets() []*Budget { return []*Budget{&m.State, &m.Transit, &m.Index} }
+func (m *Memory) Budgets() []*Budget { return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index} }
 
 // Budget is the memory for one purpose.
 type Budget struct {
 	name, purpose string
 	limit         int64
 	used          atomic.Int64
+	owners        owners
 }
 
 // Name is the label of the budget in metrics.
@@ -55,6 +58,9 @@ func (b *Budget) Name() string { return b.name }
 
 // Limit is the size of the budget in bytes.
 func (b *Budget) Limit() int64 { return b.limit }
+
+// Largest is how many bytes one account can take, if it is alone.
+func (b *Budget) Largest() int64 { return b.limit / 4 * 3 }
 
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }

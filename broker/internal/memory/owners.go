@@ -1,0 +1,83 @@
+package memory
+
+import (
+	"context"
+	"sync"
+)
+
+// owners has the sum of the accounts of each client.
+type owners struct {
+	mu   sync.Mutex
+	held map[string]int64 // by name, without zeros
+}
+
+// rounded returns with how many bytes an account counts for its owner. Most changes of an account leave that as it is,
+// and need no lock.
+func rounded(held int64) int64 { return held &^ (4<<10 - 1) }
+
+func (o *owners) add(name string, bytes int64) {
+	if bytes == 0 {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.held == nil {
+		o.held = make(map[string]int64)
+	}
+	if o.held[name] += bytes; o.held[name] == 0 {
+		delete(o.held, name)
+	}
+}
+
+func (o *owners) of(name string) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.held[name]
+}
+
+// For makes the client with this name the owner of the account, and returns the account. It must not be a Part.
+//
+// Beyond a 64th of the budget, an owner may hold seven times what it leaves free. So one client gets at most seven
+// eighths, and a second one seven eighths of the rest. Take does not apply that to anonymous clients, which all have
+// the empty name.
+func (a *Account) For(name string) *Account {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if name != a.owner {
+		a.budget.owners.add(a.owner, -rounded(a.held))
+		a.budget.owners.add(name, rounded(a.held))
+		a.owner = name
+	}
+	return a
+}
+
+// TakeShare is Take for what a client can have thousands of, such as readers. The owner, also an anonymous one, may
+// hold only three times what it leaves free. So it still has room for its other requests.
+func (a *Account) TakeShare(bytes int64) error { return a.change(bytes, shared) }
+
+// AwaitShare is TakeShare, but waits for room until ctx ends.
+func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
+	return a.await(ctx, bytes, shared)
+}
+
+// HasRoom reports whether both the budget and the owner's share of it have room, whatever the size of the account.
+func (a *Account) HasRoom() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.budget.Take(0) == nil && !a.exceedsShareLocked(0, needed)
+}
+
+func (a *Account) exceedsShareLocked(bytes int64, n need) bool {
+	b, times := a.budget, int64(7)
+	if n == shared {
+		times = 3
+	} else if a.owner == "" {
+		return false
+	}
+	used := b.Used() + bytes
+	if used <= b.Largest() {
+		return false
+	}
+	held := b.owners.of(a.owner) + bytes
+	return held > b.limit/64 && held > times*(b.limit-used)
+}

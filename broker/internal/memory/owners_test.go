@@ -1,0 +1,49 @@
+package memory
+
+import (
+	"errors"
+	"strconv"
+	"testing"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func TestNoClientTakesAll(t *testing.T) {
+	const piece = 64 << 10
+	for name, c := range map[string]struct {
+		take func(*Account, int64) error
+		want []int // pieces for one client after the other, of 1,024
+	}{
+		"Take":      {(*Account).Take, []int{896, 112, 16}},
+		"TakeShare": {(*Account).TakeShare, []int{768, 192, 48}},
+	} {
+		b := &Budget{limit: 1024 * piece}
+		var all []*Account
+		for client, want := range c.want {
+			before := len(all)
+			for a := b.Open(); c.take(a.For(strconv.Itoa(client)), piece) == nil; a = b.Open() {
+				all = append(all, a)
+			}
+			if got := len(all) - before; got != want {
+				t.Errorf("%s: client %d got %d pieces, want %d", name, client, got, want)
+			}
+		}
+		for _, a := range all {
+			a.For("another").Close()
+		}
+		if b.Used() != 0 || len(b.owners.held) != 0 {
+			t.Errorf("%s: %d bytes and the owners %v are left", name, b.Used(), b.owners.held)
+		}
+	}
+}
+
+func TestRequestThatNeverFits(t *testing.T) {
+	b := &Budget{limit: 64 << 20}
+	if err := b.Open().TakeForRequest(49 << 20); !errors.Is(err, &wire.Error{Code: wire.CodeTooLarge}) {
+		t.Errorf("at an idle node: got %v, want TOO_LARGE", err)
+	}
+	b.Add(40 << 20)
+	if err := b.Open().TakeForRequest(10 << 20); !errors.As(err, new(*FullError)) {
+		t.Errorf("at a busy node: got %v, want a FullError", err)
+	}
+}
