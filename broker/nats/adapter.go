@@ -113,6 +113,8 @@ func (l logAdapter) Rules() *streamrules.Stream            { return l.rules.Of(l
 func (l logAdapter) ConsumerStore() external.ConsumerStore { return l }
 func (logAdapter) CatchUp(context.Context) error           { return nil }
 func (logAdapter) CommittedBefore(time.Time) uint64        { return 0 }
+func (logAdapter) InStore(uint64) bool                     { return false }
+func (logAdapter) HasGaps() bool                           { return true }
 func (logAdapter) Term() uint64                            { return 0 }
 func (logAdapter) Now() (time.Time, bool)                  { return time.Now(), false }
 func (logAdapter) StoredAt(_ uint64, stamp, _ int64) int64 { return stamp }

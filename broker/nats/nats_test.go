@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -54,13 +55,14 @@ type ownLog struct {
 	nats.Log
 	catalog          *cluster.Catalog
 	start, id, floor atomic.Uint64
+	slow             sync.Mutex // readers of the first record wait for it
 }
 
 func (l *ownLog) Stream() *cluster.Stream         { return l.catalog.State().Stream("s") }
 func (*ownLog) Gone() bool                        { return false }
 func (*ownLog) Leads() bool                       { return true }
 func (*ownLog) Follow(func()) func()              { return func() {} }
-func (l *ownLog) Bounds() (uint64, uint64, int64) { return l.start.Load(), 3, 100 }
+func (l *ownLog) Bounds() (uint64, uint64, int64) { return l.start.Load(), 3, 1 << 30 }
 func (l *ownLog) Reader(from uint64) nats.Reader  { return &ownReader{l, from} }
 func (l *ownLog) DeleteBelow(offset uint64) error { l.start.Store(offset); return nil }
 
@@ -69,8 +71,8 @@ func (*ownLog) At(offset uint64, visit func(*nats.Record)) (bool, error) {
 	return true, nil
 }
 
-func (l *ownLog) Consumer(string) (nats.ConsumerState, bool) {
-	return nats.ConsumerState{ID: l.id.Load(), From: l.floor.Load(), To: l.floor.Load()}, l.id.Load() != 0
+func (l *ownLog) Consumer(name string) (nats.ConsumerState, bool) {
+	return nats.ConsumerState{ID: l.id.Load(), From: l.floor.Load(), To: l.floor.Load()}, l.id.Load() != 0 && name == "s.c"
 }
 
 func (l *ownLog) KeepConsumer(string, uint64, wire.ConsumerConfig) (uint64, error) {
@@ -93,6 +95,10 @@ func (*ownReader) Close()               {}
 
 func (r *ownReader) Next(visit func(*nats.Record)) (next uint64, err error) {
 	for ; r.next < 3; r.next++ {
+		if r.next == 0 {
+			r.log.slow.Lock()
+			defer r.log.slow.Unlock()
+		}
 		_, err = r.log.At(r.next, visit)
 	}
 	return r.next, err
@@ -105,16 +111,25 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+func newNode(t *testing.T) *ownNode {
+	other := nodetest.StartNode(t, t.TempDir()) // lends its catalog
+	nodetest.CreateOn(t, other, cluster.StreamSpec{Name: "s"})
+	return &ownNode{log: &ownLog{catalog: other.Catalog}}
+}
+
+// start starts a server, and connects a client.
+func (n *ownNode) start() *gonats.Conn {
+	n.server = nats.New(n, "own", zap.NewNop())
+	return must(gonats.Connect("", gonats.InProcessServer(n), gonats.Timeout(nodetest.Patience), gonats.NoReconnect()))
+}
+
 // A program with its own Node serves a durable consumer across a restart, and purges.
 func TestOwnNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
 	defer cancel()
-	other := nodetest.StartNode(t, t.TempDir()) // lends its catalog
-	nodetest.CreateOn(t, other, cluster.StreamSpec{Name: "s"})
-	n := &ownNode{log: &ownLog{catalog: other.Catalog}}
+	n := newNode(t)
 	for round := range uint64(2) {
-		n.server = nats.New(n, "own", zap.NewNop())
-		c := must(gonats.Connect("", gonats.InProcessServer(n), gonats.Timeout(nodetest.Patience)))
+		c := n.start()
 		s := must(must(jetstream.New(c)).Stream(ctx, "s"))
 		if info := s.CachedInfo(); info.State.Msgs != 3-round || info.State.Consumers != int(round) || info.Cluster.Leader != "own" {
 			t.Errorf("round %d: the stream has %+v", round, info)
@@ -129,5 +144,32 @@ func TestOwnNode(t *testing.T) {
 		must(0, s.Purge(ctx, jetstream.WithPurgeSequence(2)))
 		c.Close()
 		n.server.Close(ctx)
+	}
+}
+
+// Consumers that wait for old records do not hold up one at the end, even on the same connection.
+func TestSlowStartHoldsUpNoOther(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+	defer cancel()
+	n := newNode(t)
+	must(must(jetstream.New(n.start())).CreateConsumer(ctx, "s", jetstream.ConsumerConfig{Durable: "c"}))
+	n.server.Close(ctx)
+
+	n.log.slow.Lock()
+	c := n.start()
+	defer n.server.Close(ctx)
+	release := sync.OnceFunc(n.log.slow.Unlock)
+	defer release()
+	behind := must(c.SubscribeSync(c.NewInbox()))
+	must(0, c.Publish("$JS.ACK.s.c.1.1.1.0.2", nil))
+	must(0, c.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.s.c", behind.Subject, nil))
+	must(0, c.PublishRequest("$JS.API.CONSUMER.CREATE.s.all", c.NewInbox(), []byte(`{"config":{"name":"all"}}`)))
+	last := must(must(jetstream.New(c)).CreateConsumer(ctx, "s", jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverLastPolicy}))
+	if got := must(last.Next()).Data(); string(got) != "2" {
+		t.Errorf("the consumer at the end gets %q", got)
+	}
+	release()
+	if got := must(behind.NextMsgWithContext(ctx)).Data; string(got) != "1" {
+		t.Errorf("after the ack of the first record, the other consumer gets %q", got)
 	}
 }

@@ -7,5 +7,8 @@
 // stores all that was dropped. It moves the log start past the oldest records, of which consumers are told, and removes the others by their
 // offsets. Tend does the same in the background, so that readers of other protocols agree and the disks get space.
 //
+// Whether a stream holds a record depends only on that record and on later ones. So the index can begin at any offset, and
+// is exact from there on. It begins where its first user needs it, and Cover extends it.
+//
 // Nothing is stored for a stream that no NATS client has set, except what a client removes: its other readers count in their own way.
 package streamrules

@@ -56,12 +56,12 @@ func (s *Stream) learnInterest(r *Rules) {
 }
 
 // reviewInterest drops the records that no consumer needs since one has gone or changed, or has finished them.
-func (s *Stream) reviewInterest() error {
+func (s *Stream) reviewInterest(from uint64) error {
 	r := s.Rules()
 	if !s.heeds(r) {
 		return nil
 	}
-	return s.Look(func(x *subjectindex.Index) {
+	return s.LookFrom(from, func(x *subjectindex.Index) {
 		now, i := s.log.Consumers(), &s.interest
 		review := func(from, to uint64, of *Consumer) {
 			for at := range x.In(from, to) {
@@ -92,15 +92,16 @@ func (s *Stream) reviewInterest() error {
 	})
 }
 
-// ConsumersChange has to be called before and after a consumer is made, changed or removed.
-func (s *Stream) ConsumersChange() error {
+// ConsumersChange has to be called before and after a consumer is made, changed or removed. The consumer gets no record
+// below from. Tend looks after those.
+func (s *Stream) ConsumersChange(from uint64) error {
 	if !s.heeds(s.Rules()) {
 		return nil
 	}
-	if err := s.reviewInterest(); err != nil {
+	if err := s.reviewInterest(min(from, s.Rules().removalNeeds())); err != nil {
 		return err
 	}
-	return s.StoreDropped()
+	return s.storeDropped(from)
 }
 
 // Acknowledged calls save, which stores that a consumer has finished records. If they go then, it removes them first: after a crash between
@@ -123,7 +124,7 @@ func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 		others = slices.DeleteFunc(s.log.Consumers(), func(c Consumer) bool { return c.Name == consumer })
 	}
 	var gone []uint64
-	err := s.Look(func(x *subjectindex.Index) {
+	err := s.LookFrom(records[0], func(x *subjectindex.Index) {
 		for _, at := range records {
 			if x.At(at) != 0 && !needed(x, others, at) {
 				gone = append(gone, at)

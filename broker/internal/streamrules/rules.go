@@ -69,6 +69,18 @@ func (r *Rules) Tended() bool {
 	return r.Stores() && (r.TTL || r.Rollups || r.Consumed() || r.limited() && r.stream.KeepLatest == 0)
 }
 
+// thins reports whether Stream.thin may drop records. It is the only rule by which older records decide about newer ones.
+func (r *Rules) thins() bool { return r.stream.KeepLatest > 1 && r.Discard != "new" && r.limited() }
+
+// removalNeeds returns from which offset on the leader has to store what was dropped, before it removes a record. That
+// is 0 if records displace older ones, which could come back.
+func (r *Rules) removalNeeds() uint64 {
+	if r.stream.KeepLatest > 0 || r.Rollups || r.Markers > 0 || r.limited() && !r.KeepsWhenFull() {
+		return 0
+	}
+	return End
+}
+
 // exceeds reports whether so many records and bytes are beyond a limit.
 func (r *Rules) exceeds(records, bytes uint64) bool {
 	return r.limits.MaxRecords > 0 && records > r.limits.MaxRecords || r.limits.MaxBytes > 0 && bytes > r.limits.MaxBytes

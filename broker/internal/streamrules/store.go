@@ -34,10 +34,10 @@ func (s *Stream) storesLocked(r *Rules) bool {
 }
 
 // dropped returns what may be stored now. Records that are too old are in it only with aged: they stay too old for as long as the rules stay.
-func (s *Stream) dropped(aged bool) (d dropped, err error) {
+func (s *Stream) dropped(from uint64, aged bool) (d dropped, err error) {
 	r := s.Rules()
 	_, trusted := s.log.Now()
-	err = s.Look(func(x *subjectindex.Index) {
+	err = s.LookFrom(min(from, r.removalNeeds()), func(x *subjectindex.Index) {
 		if !s.storesLocked(r) {
 			return
 		}
@@ -67,12 +67,19 @@ func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 	return err
 }
 
-// StoreDropped stores all that the rules have dropped. The leader calls it before the rules or the consumers change, and before records are erased.
+// StoreDropped stores all that the rules have dropped. The leader calls it before the rules change, and before records are erased.
 func (s *Stream) StoreDropped() error {
+	if s.Rules().Tended() {
+		return s.storeDropped(0)
+	}
+	return s.storeDropped(End)
+}
+
+func (s *Stream) storeDropped(from uint64) error {
 	if !s.Stores() {
 		return nil
 	}
-	d, err := s.dropped(true)
+	d, err := s.dropped(from, true)
 	if err != nil {
 		return err
 	}
@@ -81,7 +88,7 @@ func (s *Stream) StoreDropped() error {
 
 // Remove has remove take records from the log, together with those that the rules have dropped.
 func (s *Stream) Remove(records offsets.Set, remove func(offsets.Set) error) error {
-	d, err := s.dropped(s.Rules().Markers > 0)
+	d, err := s.dropped(End, s.Rules().Markers > 0)
 	if err != nil {
 		return err
 	}
@@ -96,7 +103,9 @@ const TendEvery = time.Second
 const tendPause = 100 * time.Millisecond
 
 // Due reports whether Tend may have something to do.
-func (s *Stream) Due() bool {
+func (s *Stream) Due() bool { return s.wanted.Load() || s.needsTending() }
+
+func (s *Stream) needsTending() bool {
 	if !s.log.Leads() {
 		return false
 	}
@@ -109,7 +118,10 @@ func (s *Stream) Due() bool {
 // Tend publishes markers, stores what the rules have dropped, and frees the disk. It goes on while records expire within TendEvery. Only one
 // goroutine at a time may call it.
 func (s *Stream) Tend(ctx context.Context, publish Publish) error {
-	for s.log.Leads() {
+	if s.wanted.Swap(false) {
+		_ = s.Cover(0) // after an error, descriptions stay estimates
+	}
+	for needed := s.needsTending(); needed && s.log.Leads(); {
 		r := s.Rules()
 		if err := s.tend(ctx, publish, r); err != nil {
 			return err
@@ -136,7 +148,7 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 			return err
 		}
 	}
-	if err := s.reviewInterest(); err != nil {
+	if err := s.reviewInterest(0); err != nil {
 		return err
 	}
 	_, trusted := s.log.Now()

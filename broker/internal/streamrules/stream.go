@@ -20,7 +20,7 @@ type Stream struct {
 	log    Store
 	term   uint64 // Store.Term when it was opened
 	closed atomic.Bool
-	memory *memory.Account
+	budget *memory.Budget
 	rules  atomic.Pointer[Rules]
 
 	// doubted is a minute before the last untrusted time by which records may have expired, in Unix ms. If the clock
@@ -30,37 +30,66 @@ type Stream struct {
 	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
 	Deleting atomic.Bool
 
-	reading  sync.Mutex // held while the index is brought up to date; taken before Mu; guards the fields below
-	reader   Reader     // nil: the index was never needed
-	stop     func()     // ends FollowRemovals
-	erasures uint64     // Store.Erasures when the index last had all of them
+	from   atomic.Uint64 // Index.From; it only falls
+	wanted atomic.Bool   // Tend has to index the whole stream
 
-	Mu       sync.Mutex          // guards the fields below
-	Index    *subjectindex.Index // only Look brings it up to date
-	looked   bool
+	reading sync.Mutex          // held while the index is brought up to date; taken after that of a build, and before Mu
+	Mu      sync.Mutex          // guards Index and builds
+	Index   *subjectindex.Index // only Look and LookFrom bring it up to date
+	builds  []*Stream           // see Cover
+	scan
+	room room
+}
+
+// scan is the state of reading the log into an index.
+type scan struct {
+	// Stream.reading guards these fields.
+	memory   *memory.Account
+	reader   Reader // nil: the index was never needed
+	stop     func() // ends FollowRemovals
+	erasures uint64 // Store.Erasures when the index last had all of them
+	removed  *removed
+
+	// Stream.Mu guards these fields.
 	lastTime int64  // of the newest record that the index has got, Unix ms
 	counted  uint64 // the limits by size and number have dropped all records below this offset
 	keyed    bool   // records replace each other by their keys, which the index does not know
 	due      bool   // Tend has to store what was dropped
 	expiry   expiry
 	interest interest
+}
 
-	removed struct { // records that are removed, and may still be in the index
-		sync.Mutex
-		offsets.Set
-	}
-	room room
+// removed are records that are removed, and may still be in the index.
+type removed struct {
+	sync.Mutex
+	offsets.Set
+}
+
+func (r *removed) add(records offsets.Set) {
+	r.Lock()
+	defer r.Unlock()
+	r.Set = offsets.Union(r.Set, records)
+}
+
+// open returns a Stream whose index will begin at an offset. It reads nothing yet.
+func open(log Store, budget *memory.Budget, from uint64) *Stream {
+	s := &Stream{log: log, term: log.Term(), budget: budget, Index: subjectindex.New(0, int(log.Stream().KeepLatest)),
+		scan: scan{memory: budget.Open(), removed: new(removed)}}
+	s.from.Store(from)
+	return s
 }
 
 // close ends a read that is under way, and releases what the Stream holds.
 func (s *Stream) close() {
 	s.closed.Store(true)
+	s.closeBuilds(0)
 	s.reading.Lock()
 	defer s.reading.Unlock()
 	s.memory.Close()
 	if s.reader != nil {
 		s.reader.Close()
 		s.stop()
+		s.reader = nil
 	}
 }
 
@@ -84,13 +113,6 @@ func (s *Stream) Rules() *Rules {
 	return r
 }
 
-// Looked reports whether the index is in use.
-func (s *Stream) Looked() bool {
-	s.Mu.Lock()
-	defer s.Mu.Unlock()
-	return s.looked
-}
-
 // LastTime returns when the newest record was stored, in Unix ms, even if it was dropped; 0 if the index has got none.
 func (s *Stream) LastTime() int64 {
 	s.Mu.Lock()
@@ -104,26 +126,31 @@ func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
 	return s.log.StoredAt(offset, stamp, now.UnixMilli())
 }
 
-// bounds returns the offsets of the log's first record, of the first one that is not too old, and after the last one.
-func (s *Stream) bounds(r *Rules, now time.Time) (start, young, end uint64, err error) {
-	start, end, _ = s.log.Bounds()
-	if r.limits.MaxAge > 0 {
-		young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
-		young = max(young, s.log.AgedBelow(r.limits.MaxAge))
-	}
-	return start, max(start, min(young, end)), end, err
+// moment is the state of the log up to which an index is brought.
+type moment struct {
+	rules             *Rules
+	now               int64  // Unix ms
+	start, young, end uint64 // the log's first record, the first one that is not too old, and after the last one
+	bytes             int64  // of the log
 }
 
-// Estimate returns the offsets of the oldest record and after the newest one, without the index. It is right if only limits by age and number have
-// dropped records.
-func (s *Stream) Estimate() (first, end uint64, err error) {
+// present returns the present moment.
+func (s *Stream) present() (m moment, err error) {
 	r := s.Rules()
-	now, _ := s.log.Now()
-	_, first, end, err = s.bounds(r, now)
-	if most := r.limits.MaxRecords; most > 0 && end-first > most && !r.KeepsWhenFull() {
-		first = end - most
+	now, trusted := s.log.Now()
+	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
+		return m, ErrClosed
 	}
-	return first, end, err
+	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
+		s.doubted.Store(now.Add(-time.Minute).UnixMilli())
+	}
+	m.start, m.end, m.bytes = s.log.Bounds()
+	if r.limits.MaxAge > 0 {
+		m.young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
+		m.young = max(m.young, s.log.AgedBelow(r.limits.MaxAge))
+	}
+	m.rules, m.now, m.young = r, now.UnixMilli(), max(m.start, min(m.young, m.end))
+	return m, err
 }
 
 // ErrClosed is the error of a Stream that Streams has closed.
@@ -132,40 +159,47 @@ var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 // Look calls f with the index, which knows all committed records that the stream holds. f must not block.
 //
 // Errors: those of the log; *memory.FullError if there is no room for the newest records; ErrClosed.
-func (s *Stream) Look(f func(*subjectindex.Index)) error {
+func (s *Stream) Look(f func(*subjectindex.Index)) error { return s.LookFrom(0, f) }
+
+// LookFrom is Look for a caller that needs no record below an offset. f may be nil.
+func (s *Stream) LookFrom(from uint64, f func(*subjectindex.Index)) error {
+	if err := s.Cover(from); err != nil {
+		return err
+	}
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	r, x := s.Rules(), s.Index
-	now, trusted := s.log.Now()
-	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
-		return ErrClosed
-	}
-	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
-		s.doubted.Store(now.Add(-time.Minute).UnixMilli())
-	}
-	start, young, end, err := s.bounds(r, now)
+	m, err := s.present()
 	if err != nil {
 		return err
 	}
-	s.begin(r, start, young, end)
+	return s.update(m, f)
+}
+
+// update brings the index up to a moment, and calls f unless it is nil. The caller holds reading.
+func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
+	if s.closed.Load() {
+		return ErrClosed
+	}
+	r, x := m.rules, s.Index
+	s.begin(r, m.start, m.young, m.end)
 	s.forgetDismissed(r)
-	s.setClock(now.UnixMilli())
+	s.setClock(m.now)
 	defer s.reader.Leave() // an erasure waits for every reader of the file
 	if err = s.forgetErased(); err == nil {
-		err = s.read(r, end)
+		err = s.read(r, m.end)
 	}
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	if err == nil {
-		s.expire(r, now.UnixMilli())
-		s.expireBelow(r, young)
-		x.NoteDeleted(start, young)
+		s.expire(r, m.now)
+		s.expireBelow(r, m.young)
+		x.NoteDeleted(m.start, m.young)
 	}
 	s.limit(r)
 	s.thin(r)
 	x.Trim(x.Deleted)
 	s.memory.Set(s.size())
-	if err == nil {
+	if err == nil && f != nil {
 		f(x)
 	}
 	return err
@@ -176,7 +210,7 @@ func (s *Stream) size() int64 { return s.Index.Size() + s.expiry.size() }
 // begin prepares the index for new records.
 func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	if s.reader == nil {
-		s.reader, s.erasures, s.stop = s.log.Reader(start), s.log.Erasures(), s.log.FollowRemovals(s.noteRemoved)
+		s.reader, s.erasures, s.stop = s.log.Reader(start), s.log.Erasures(), s.log.FollowRemovals(s.removed.add)
 	}
 	s.removed.Lock()
 	removed := s.removed.Set
@@ -197,8 +231,13 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	x.NoteDeleted(start, first)
 	x.Stored(offsets.Range{End: start})
 	x.Trim(first)
+	if x.From = min(s.from.Load(), end); x.From <= start {
+		x.From = 0
+	}
+	s.from.Store(x.From)
+	x.Pass(x.From)
 	x.Keep(int(r.stream.KeepLatest))
-	if s.looked = true; x.Next < end {
+	if x.Next < end {
 		s.learnInterest(r)
 	}
 }
@@ -217,12 +256,6 @@ func (s *Stream) forgetDismissed(r *Rules) {
 		}
 		s.Mu.Unlock()
 	}
-}
-
-func (s *Stream) noteRemoved(records offsets.Set) {
-	s.removed.Lock()
-	defer s.removed.Unlock()
-	s.removed.Set = offsets.Union(s.removed.Set, records)
 }
 
 // read adds the records below end to the index.
@@ -340,7 +373,7 @@ func (s *Stream) limit(r *Rules) {
 func (s *Stream) thin(r *Rules) {
 	x := s.Index
 	beyond := func() bool { return r.exceeds(x.Seen, x.Bytes) && x.Seen > uint64(len(x.ByName)) }
-	if r.stream.KeepLatest == 0 || r.Discard == "new" || !beyond() {
+	if !r.thins() || !beyond() {
 		return
 	}
 	for at := range x.In(x.Oldest(), x.Next) {

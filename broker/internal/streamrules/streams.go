@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
 // Streams are the open streams of a node. They are safe for concurrent use.
@@ -32,7 +31,7 @@ func (all *Streams) Of(log Store) *Stream {
 	default:
 		return s
 	}
-	s = &Stream{log: log, term: log.Term(), memory: all.Memory.Open(), Index: subjectindex.New(0, int(st.KeepLatest))}
+	s = open(log, all.Memory, End)
 	all.open[st.ID] = s
 	return s
 }

@@ -13,6 +13,19 @@ func (x *Index) Oldest() uint64 {
 	return x.low
 }
 
+// Floor returns an offset below which the stream holds no record. It is Oldest if the index knows the whole stream.
+func (x *Index) Floor() uint64 {
+	if x.From > x.Deleted {
+		return x.Deleted
+	}
+	return x.Oldest()
+}
+
+// Gone reports whether the index knows that an offset has no record.
+func (x *Index) Gone(offset uint64) bool {
+	return offset < x.Deleted || offset >= x.From && x.At(offset) == 0
+}
+
 // Find returns the first record from an offset on that the selection wants; nil wants all.
 func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	for at := max(from, x.First, x.low); at < x.Next; at++ {

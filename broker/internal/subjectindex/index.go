@@ -7,6 +7,7 @@ import (
 // Index knows the subject of every record that a stream holds. It needs about 4 bytes for a record, or none if thousands in a row have the same
 // subject, and SubjectBytes for a subject. It also has the sizes of the newest million records. The caller guards it.
 type Index struct {
+	From   uint64 // the index knows nothing of the records below this offset
 	First  uint64 // offset of the first record of blocks[0]
 	Next   uint64 // offset of the next record
 	low    uint64 // no record is below this offset
@@ -206,4 +207,27 @@ func (x *Index) Size() int64 {
 		size += 8 * int64(x.Seen)
 	}
 	return size
+}
+
+// Replace gives the index the contents of one that begins earlier in the same stream, and ends no earlier. The cursors
+// stay, and what either index has dropped stays dropped. The caller must not use wider afterwards.
+func (x *Index) Replace(wider *Index) {
+	x.NoteDeleted(wider.Deleted, 0)
+	x.Trim(x.Deleted)
+	wider.NoteDeleted(0, x.Deleted)
+	wider.Trim(x.Deleted)
+	for _, dropped := range x.Unstored() {
+		for at := range wider.In(dropped.Start, dropped.End) {
+			wider.Drop(at)
+		}
+	}
+	wider.Cursors = x.Cursors
+	*x = *wider
+	for c := range x.Cursors {
+		if c.Want != nil { // the subjects have other numbers
+			c.Want.Known = nil
+		}
+		c.Only = slices.DeleteFunc(c.Only, func(offset uint64) bool { return x.At(offset) == 0 })
+		x.Open(c)
+	}
 }

@@ -119,3 +119,9 @@ func (l Log) Free(lost, oldest uint64) error {
 }
 
 func (l Log) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }
+
+func (l Log) InStore(offset uint64) bool { return l.p.InStore(offset) }
+
+func (l Log) HasGaps() bool {
+	return l.p.Erasures.Removals() != 0 || l.p.Hides() || l.p.Stream().Restoring
+}

@@ -136,7 +136,9 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
 func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
-	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && u.Notes[streamrules.Note] == "" {
+	note := u.Notes[streamrules.Note]
+	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal &&
+		(note == "" || note == st.Notes[streamrules.Note]) {
 		return nil
 	}
 	rules := streamrules.RulesOf(st)

@@ -15,15 +15,22 @@ func (c *conn) ack(o *protocol.Operation) error {
 	if err != nil {
 		return err
 	}
-	k, err := c.server.consumer(a.Stream, a.Consumer)
-	if err != nil {
-		return err
-	}
-	if err := c.mayLookAt(k); err != nil {
-		c.violates("Publish", string(o.Subject), err)
-		return err
-	}
-	reply := string(o.Reply)
+	subject, reply, size, told := string(o.Subject), string(o.Reply), len(o.Subject)+len(o.Data)+len(o.Reply), c.options.NoResponders
+	c.server.withConsumer(a.Stream, a.Consumer, c.transit, size, func(k *consumer, err error) {
+		if err == nil {
+			if err = c.mayLookAt(k); err != nil {
+				c.violates("Publish", subject, err)
+			}
+		}
+		if (err != nil || !c.passAck(k, a, reply, size)) && told && reply != "" {
+			c.server.router.deliver(&message{subject: []byte(reply), head: protocol.Status("503", "Nats-Subject: "+subject), only: c})
+		}
+	})
+	return nil
+}
+
+// passAck gives an ack of this size to its consumer. It returns false if the consumer has ended.
+func (c *conn) passAck(k *consumer, a *jsapi.Ack, reply string, size int) bool {
 	answer := func() {
 		if reply != "" && a.Verb == "-NAK" { // the answer can leave before this round ends, and operators must see the failure by then
 			k.noteUse()
@@ -32,17 +39,20 @@ func (c *conn) ack(o *protocol.Operation) error {
 			c.send(reply, protocol.Status("503"), nil)
 		}
 	}
-	if !c.tell(k, len(o.Data)+len(reply), func() { k.takeAck(a, answer) }) {
-		return k.errEnded()
+	if !c.tell(k, size, func() { k.takeAck(a, answer) }) {
+		return false
 	}
 	if a.Verb == "+NXT" {
 		c.pull(a.Stream, a.Consumer, []byte(a.Rest), reply)
 	}
-	return nil
+	return true
 }
 
 // takeAck does what an ack says, and then calls answer.
 func (k *consumer) takeAck(a *jsapi.Ack, answer func()) {
+	if held := k.stream.held; held.Rules().Consumed() && k.ledger.GaveUp(a.Offset) && held.Cover(a.Offset) != nil {
+		return // the ack removes an old record, so the client has to repeat it
+	}
 	now := time.Now()
 	k.used = now
 	switch {

@@ -7,15 +7,20 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
 // lastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
-// or if the last one is a deletion. With needed, it is an error if a later one may be lost.
+// or if the last one is a deletion. With needed, it is an error if a later one may be lost. Without it, only the end is valid.
 func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
 	var lost subjectindex.Loss
-	err = s.held.Look(func(x *subjectindex.Index) {
+	from := uint64(streamrules.End)
+	if needed {
+		from = 0
+	}
+	err = s.held.LookFrom(from, func(x *subjectindex.Index) {
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
@@ -187,7 +188,7 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
-		k.backOff(k.stream.held.Look(func(*subjectindex.Index) {}))
+		k.backOff(k.stream.held.LookFrom(streamrules.End, nil))
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until

@@ -15,8 +15,10 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
@@ -39,7 +41,7 @@ var consumerFunctions = []function{
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
-	if err := k.stream.held.Look(func(*subjectindex.Index) {}); err != nil {
+	if err := k.stream.held.LookFrom(streamrules.End, nil); err != nil {
 		return nil, err
 	}
 	nodes := k.stream.replicas()
@@ -56,17 +58,13 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	return info, nil
 }
 
-// consumer returns a consumer that exists.
-func (s *Server) consumer(stream, name string) (*consumer, error) {
-	st := s.node.Catalog().Stream(stream)
+// streamNamed opens a stream that exists.
+func (s *Server) streamNamed(name string) (*stream, error) {
+	st := s.node.Catalog().Stream(name)
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
-	opened, err := s.openStream(st)
-	if err != nil {
-		return nil, err
-	}
-	return opened.consumer(name)
+	return s.openStream(st)
 }
 
 func (s *stream) running(name string) *consumer {
@@ -85,6 +83,11 @@ func (s *stream) allRunning() []*consumer {
 func (s *stream) consumer(name string) (*consumer, error) {
 	if k := s.running(name); k != nil {
 		return k, nil
+	}
+	if from := s.needs(name); from != streamrules.End { // before the lock, which other consumers need
+		if err := s.held.Cover(from); err != nil {
+			return nil, err
+		}
 	}
 	s.making.Lock()
 	defer s.making.Unlock()
@@ -119,9 +122,11 @@ func (s *Server) resume(st *cluster.Stream) {
 		return
 	}
 	for _, name := range s.keptIn(log).Unasked() {
-		if _, err := s.consumer(st.Name, name); err != nil {
-			s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
-		}
+		s.withConsumer(st.Name, name, s.consumers, 0, func(_ *consumer, err error) {
+			if err != nil {
+				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
+			}
+		})
 	}
 }
 
@@ -143,7 +148,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 			<-k.stopped
 		}
 	}
-	_ = opened.held.ConsumersChange() // Tend tries again
+	_ = opened.held.ConsumersChange(streamrules.End) // Tend tries again
 }
 
 // purged tells the consumers that run of a purge, which the index knows.
@@ -165,14 +170,20 @@ func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
 // the cluster first gets its settings.
 func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
 	k, timed := newConsumer(s, known), uint64(0)
+	var from uint64
 	if state == nil {
+		from, err = s.coverStart(k.config, position)
+	} else {
+		from = ledger.Needs(state)
+	}
+	if err == nil && state == nil {
 		timed, err = s.startOffset(k.config)
 	}
 	if err == nil {
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.held.Look(func(x *subjectindex.Index) {
+		err = s.held.LookFrom(from, func(x *subjectindex.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
 				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
 			} else {
@@ -249,6 +260,9 @@ func (q *call) createConsumer() (any, error) {
 	q.deciding.Lock()
 	maker := q.identity
 	q.deciding.Unlock()
+	if err := s.prepare(c, r.Position); err != nil {
+		return nil, err
+	}
 	s.creating.Lock()
 	defer s.creating.Unlock()
 	k, err := s.consumer(c.Name)
@@ -281,7 +295,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	}
 	keep, err := s.kept().Keeps(known.Config, s.config())
 	if err == nil {
-		err = s.held.ConsumersChange()
+		err = s.held.ConsumersChange(streamrules.End)
 	}
 	if err != nil {
 		return nil, err
@@ -337,7 +351,7 @@ func (q *call) changed(k *consumer, what string, err error) error {
 
 // change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
 func (k *consumer) change(f func() error) error {
-	err := k.stream.held.ConsumersChange()
+	err := k.stream.held.ConsumersChange(streamrules.End)
 	if err == nil && !k.inbox.Ask(func() {
 		if err = ErrMoved; !k.over {
 			err = f()
@@ -377,7 +391,11 @@ func (q *call) named() (*consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return q.server.consumer(st.Name, q.args[1])
+	s, err := q.server.openStream(st)
+	if err != nil {
+		return nil, err
+	}
+	return s.consumer(q.args[1])
 }
 
 // changing returns a function that serves a request with the consumer that it names, if the client may use that. It holds creating, so the consumer
@@ -429,6 +447,9 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 	c := k.shown.Load().Config
 	timed, err := k.stream.startOffset(c)
 	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
+		return nil, err
+	}
+	if err := k.stream.held.Cover(max(r.Seq, 1) - 1); err != nil {
 		return nil, err
 	}
 	err = k.change(func() error {
@@ -483,7 +504,7 @@ func (k *consumer) remove() error {
 	k.removed.Store(true)
 	k.inbox.Do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
-	return s.held.ConsumersChange()
+	return s.held.ConsumersChange(streamrules.End)
 }
 
 // names returns the consumers of a stream, in order. The caller holds mu.

@@ -70,7 +70,7 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		}
 	}
 	var lost subjectindex.Loss
-	err = s.held.Look(func(x *subjectindex.Index) {
+	err = s.held.LookFrom(from, func(x *subjectindex.Index) {
 		to := x.Next
 		switch {
 		case r.Last != "":

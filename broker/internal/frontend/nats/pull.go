@@ -45,16 +45,6 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		c.send(reply, protocol.Status("400 Bad Request - "+err.Error()), nil)
 		return
 	}
-	k, err := c.server.consumer(stream, name)
-	if err == nil {
-		if err = c.mayConsume(k); err != nil {
-			c.violates("Publish", nextPrefix+stream+"."+name, err)
-		}
-	}
-	if err != nil { // as if nobody listened
-		c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
-		return
-	}
 	p := &pull{conn: c, reply: []byte(reply), only: c.audience([]byte(reply)), left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait}
 	now := time.Now()
 	if r.Expires > 0 {
@@ -64,9 +54,18 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		p.heartbeat = max(r.Heartbeat, time.Millisecond)
 		p.beat = now.Add(p.heartbeat)
 	}
-	if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
-		k.release(p)
-	}
+	c.server.withConsumer(stream, name, c.transit, len(stream)+len(name)+2*len(reply), func(k *consumer, err error) {
+		if err == nil {
+			if err = c.mayConsume(k); err != nil {
+				c.violates("Publish", nextPrefix+stream+"."+name, err)
+			}
+		}
+		if err != nil { // as if nobody listened
+			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
+		} else if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
+			k.release(p)
+		}
+	})
 }
 
 // wait takes a client that waits for records.

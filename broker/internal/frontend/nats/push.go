@@ -115,9 +115,13 @@ func (c *conn) flow(o *protocol.Operation) error {
 	if len(f) != 3 {
 		return jsapi.ErrNoConsumer
 	}
-	k, err := c.server.consumer(f[0], f[1])
+	s, err := c.server.streamNamed(f[0])
 	if err != nil {
 		return err
+	}
+	k := s.running(f[1])
+	if k == nil { // one that starts has asked nothing
+		return jsapi.ErrNoConsumer
 	}
 	c.tell(k, len(subject), func() {
 		if k.push.asked == subject { // only a subscriber knows its last token

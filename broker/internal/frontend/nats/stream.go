@@ -27,6 +27,7 @@ type stream struct {
 	mu        *sync.Mutex         // that of held; guards the fields below
 	index     *subjectindex.Index // that of held
 	consumers map[string]*consumer
+	starting  map[string][]func(*consumer, error) // see whenStarted
 
 	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
 	making   sync.Mutex // held while a consumer begins to run
@@ -118,22 +119,18 @@ func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 // mostDeleted is how many sequences of deleted messages an answer lists at most. They take less than a message may have.
 const mostDeleted = 40_000
 
-// cheapIndex is up to how many records the node reads to describe a stream of which it has no index yet.
-const cheapIndex = 1 << 20
-
 // state describes the stream. With a filter it lists its subjects, too.
 func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	filter := r.Filter
-	first, end, err := s.held.Estimate()
+	estimate, err := s.held.Estimate()
 	if err != nil {
 		return out, err
 	}
-	start, _, bytes := s.log.Bounds()
-	if out.Messages = end - first; end > start { // without an index: the log has as many bytes as all its records
-		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
-	}
-	recovered := s.log.Stream().Partitions[0].Span(start, end) < end-start // the offsets do not tell how many records there are
-	if rules := s.held.Rules(); recovered || s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
+	var first, end uint64
+	if estimate != nil && *r == (jsapi.InfoRequest{}) {
+		first, end = estimate.First, estimate.End
+		out.Messages, out.Bytes = end-first, estimate.Bytes
+	} else {
 		err := s.held.Look(func(x *subjectindex.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
 			out.Subjects = len(x.ByName)

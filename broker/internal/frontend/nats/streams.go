@@ -113,6 +113,7 @@ func (q *call) updateStream() (any, error) {
 	if err := cmp.Or(jsapi.ConfigOf(st).Changes(c), c.Possible(q.server.node.Catalog(), st)); err != nil {
 		return nil, err
 	}
+	policy := jsapi.ConfigOf(st).Retention
 	change := cluster.StreamUpdate{Seal: c.Sealed && !st.Sealed}
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
@@ -141,8 +142,8 @@ func (q *call) updateStream() (any, error) {
 	}
 	q.server.StreamsChanged()
 	q.server.node.Spread(ctx)
-	if s, err := q.server.openStream(st); err == nil {
-		_ = s.held.ConsumersChange() // the stream may keep messages by interest from now on; after an error, tend does this
+	if s, err := q.server.openStream(st); err == nil && c.Retention != policy {
+		_ = s.held.ConsumersChange(0) // the stream may keep messages by interest from now on; after an error, tend does this
 	}
 	return q.server.describe(st, jsapi.InfoRequest{})
 }

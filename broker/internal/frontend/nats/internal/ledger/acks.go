@@ -144,3 +144,9 @@ func (l *Ledger) unspend(offset uint64) bool {
 	}
 	return found
 }
+
+// GaveUp reports whether a record may have used up max_deliver.
+func (l *Ledger) GaveUp(offset uint64) bool {
+	_, found := slices.BinarySearch(l.spent, offset)
+	return found || l.older.Start <= offset && offset < l.older.End
+}

@@ -66,7 +66,7 @@ func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
 // BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many records of each subject the
 // stream keeps.
 func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
-	c, oldest := &l.cursor, x.Oldest()
+	c, oldest := &l.cursor, x.Floor()
 	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
 		oldest = lost.Start
 	}
@@ -195,6 +195,9 @@ func (l *Ledger) Next(room func() bool) (o Offer, ok bool) {
 	from := l.cursor.Next
 	o.Offset, o.Left, ok = l.index.Take(&l.cursor)
 	l.untold.Add(l.index.LostIn(from, l.cursor.Next))
+	if !ok {
+		l.notePassedLocked()
+	}
 	o.Deliveries = 1
 	return o, ok
 }
@@ -402,8 +405,8 @@ func (l *Ledger) sweepLocked() {
 	for _, d := range gone {
 		l.finish(d)
 	}
-	l.spent = slices.DeleteFunc(l.spent, func(offset uint64) bool { return x.At(offset) == 0 })
-	if l.older.End <= x.Oldest() {
+	l.spent = slices.DeleteFunc(l.spent, x.Gone)
+	if l.older.End <= x.Floor() {
 		l.older = offsets.Range{}
 	}
 }

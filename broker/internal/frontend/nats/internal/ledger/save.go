@@ -77,6 +77,17 @@ func (l *Ledger) followRetentionLocked() {
 	}
 }
 
+// passedBytes is how much of the log a filter leaves out before the position is stored, for each consumer of the stream.
+const passedBytes = 1 << 20
+
+// notePassedLocked has the position stored if the cursor has passed many records. The next leader reads from there.
+func (l *Ledger) notePassedLocked() {
+	x, next := l.index, l.cursor.Next
+	if passed := next - min(next, max(l.from, l.through)); x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
+		l.changed = l.changed || l.untold.Start >= l.untold.End // the next leader has to find a loss again
+	}
+}
+
 // openFromLocked returns the first record from an offset on that is pending or that the cursor has put aside. If there is none, it returns where
 // the cursor is.
 func (l *Ledger) openFromLocked(offset uint64) uint64 {
@@ -148,6 +159,14 @@ func (l *Ledger) Return(u *Update) {
 	}
 }
 
+// Needs returns from which offset on RestoreLocked needs the index.
+func Needs(k *external.Kept) uint64 {
+	if k.Mark == "" && k.Note == "" { // it counts the earlier deliveries
+		return 0
+	}
+	return k.From
+}
+
 // RestoreLocked has the consumer go on where the cluster says.
 func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	c := &l.cursor
@@ -189,7 +208,7 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		l.floor.Consumer = l.Delivered.Consumer
 	}
 	if k.From > at[4] { // the consumer has not finished these records itself
-		if !marked || k.From > x.Oldest() { // an operator has, and not retention
+		if !marked || k.From > x.Floor() { // an operator has, and not retention
 			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
 		}
 		if l.floor = l.Delivered; len(l.pending) > 0 {

@@ -1,0 +1,101 @@
+package nats
+
+import (
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+)
+
+// A consumer starts when the index knows the records from its position on. For one that lags, that takes long. So the
+// functions here read the log without a lock or a goroutine that other consumers need.
+
+// needs returns from which offset on a stored consumer needs the index.
+func (s *stream) needs(name string) uint64 {
+	cs := s.kept()
+	if state := cs.State(name); cs.Settings(name, state) != nil {
+		return ledger.Needs(state)
+	}
+	return streamrules.End
+}
+
+// coverStart extends the index to where a new consumer begins, and returns an offset for LookFrom.
+func (s *stream) coverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint64, err error) {
+	switch c.Deliver {
+	case "new":
+		from = streamrules.End
+	case "last":
+		from, err = streamrules.End, s.held.CoverLast(c.AllFilters())
+	case "by_start_sequence":
+		from = c.StartSeq - 1
+	case "by_start_time":
+		from, err = s.startOffset(c)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if position != nil {
+		from = min(from, *position)
+	}
+	return from, s.held.Cover(from)
+}
+
+// prepare reads what a request needs that creates or updates a consumer.
+func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
+	if _, err := s.consumer(c.Name); err != jsapi.ErrNoConsumer {
+		return err
+	}
+	from, err := s.coverStart(c, position)
+	if err != nil {
+		return err
+	}
+	return s.held.ConsumersChange(from)
+}
+
+// withConsumer calls f with a consumer that runs. If that takes long to start, another goroutine calls f later, unless
+// the account has no room for the bytes that f keeps. Calls for one consumer keep their order.
+func (s *Server) withConsumer(stream, name string, account *memory.Account, bytes int, f func(*consumer, error)) {
+	opened, err := s.streamNamed(stream)
+	if err != nil {
+		f(nil, err)
+		return
+	}
+	opened.mu.Lock()
+	k, queued := opened.consumers[name], opened.starting[name] != nil
+	opened.mu.Unlock()
+	switch size := int64(workBytes + bytes); {
+	case !queued && k != nil:
+		f(k, nil)
+	case !queued && opened.held.Near(opened.needs(name)), account.Take(size) != nil:
+		f(opened.consumer(name))
+	default:
+		opened.whenStarted(name, func(k *consumer, err error) {
+			account.Add(-size)
+			f(k, err)
+		})
+	}
+}
+
+// whenStarted starts a consumer in the background, and then calls f.
+func (s *stream) whenStarted(name string, f func(*consumer, error)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.starting == nil {
+		s.starting = make(map[string][]func(*consumer, error))
+	}
+	if s.starting[name] = append(s.starting[name], f); len(s.starting[name]) > 1 {
+		return
+	}
+	s.server.done.Go(func() {
+		k, err := s.consumer(name)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for ; len(s.starting[name]) > 0; s.starting[name] = s.starting[name][1:] {
+			next := s.starting[name][0]
+			s.mu.Unlock()
+			next(k, err)
+			s.mu.Lock()
+		}
+		delete(s.starting, name)
+	})
+}

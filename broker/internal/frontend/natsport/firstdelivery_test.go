@@ -1,0 +1,90 @@
+//go:build sim || faults
+
+package natsport_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+)
+
+// After an election, consumers at the end download nothing from the object store. One at the beginning gets all records.
+func TestNATSFirstDeliveryAfterElection(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, ServeNATS, Tiers(t.TempDir()))
+	st := TieredStream(t, nodes[0])
+	old := LeaderOf(t, nodes, st)
+	h := holderAt(t, old)
+	create := func(name, settings string, pending uint64) {
+		t.Helper()
+		var info NatsInfo
+		h.Ask("$JS.API.CONSUMER.CREATE.orders."+name, fmt.Sprintf(`{"config":{"durable_name":%q,"ack_policy":"explicit",%s}}`, name, settings), &info)
+		if info.Error.Number != 0 || info.Pending != pending {
+			t.Fatalf("%s has %d pending records, want %d; %s", name, info.Pending, pending, info.Error.Description)
+		}
+	}
+	pull := func(name, request string) {
+		h.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.%s %s %d\r\n%s\r\n", name, h.Inbox, len(request), request))
+	}
+	gets := func(want string, left int) {
+		t.Helper()
+		if ack, got := h.Message(); got != want || !strings.HasSuffix(ack, fmt.Sprint(".", left)) {
+			t.Fatalf("got %.20q with %s, want %.20q and %d left", got, ack, want, left)
+		}
+	}
+	const count, atEnd = 20_000, `"deliver_policy":"new"`
+	create("behind", `"max_ack_pending":-1`, 0)
+	create("rare", `"filter_subject":"orders.rare"`, 0)
+	PublishMany(t, old, 0, count)
+	create("tail", atEnd, 0)
+	create("push", atEnd+`,"deliver_subject":"pushed"`, 0)
+	pull("rare", `{"batch":1,"no_wait":true}`)
+	h.Message()
+	Eventually(t, "the filtered consumer has stored its position", func() bool {
+		stored, _ := consume.Of(ReplicaOn(t, old, st)).Stored("orders.rare")
+		return stored.From == count
+	})
+	AwaitMoved(t, nodes, st)
+	old.Abort()
+	leader := LeaderOf(t, slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == old }), st)
+	const read = "tidewire_tiering_read_bytes_total"
+	before := Expect(t, leader, nil)[read]
+
+	h = holderAt(t, leader)
+	create("fresh", atEnd, 0)
+	h.do("orders.rare", "new")
+	create("last", `"deliver_policy":"last","filter_subject":"orders.rare"`, 1)
+	create("ordered", fmt.Sprintf(`"deliver_policy":"by_start_sequence","opt_start_seq":%d`, count+1), 1)
+	for _, name := range []string{"tail", "rare", "fresh", "last", "ordered"} {
+		pull(name, "")
+		gets("new", 0)
+	}
+	h.Say("SUB pushed 2\r\n")
+	gets("new", 0)
+	h.Say("UNSUB 2\r\n")
+	if got := Expect(t, leader, nil)[read] - before; got > 0 {
+		t.Errorf("the consumers have downloaded %.0f bytes", got)
+	}
+	var info NatsInfo
+	h.Ask("$JS.API.STREAM.INFO.orders", "", &info)
+	first := ReplicaOn(t, leader, st).Tier.State().Chunks[0].Bytes // it has the time of the first record
+	if got := Expect(t, leader, nil)[read] - before; got == 0 || got > float64(first) || info.State.Messages != count+1 {
+		t.Errorf("the info has downloaded %.0f bytes, and counts %d messages", got, info.State.Messages)
+	}
+
+	pull("behind", fmt.Sprint(count))
+	for i := range count {
+		gets(TieredValue(i), count-i)
+	}
+	h.do("orders.new", "other")
+	h.do("orders.rare", "newer")
+	pull("rare", "")
+	gets("newer", 0)
+	pull("tail", "")
+	gets("other", 1)
+}

@@ -1,0 +1,233 @@
+package streamrules
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// memoryLog is a Store that counts its reads. It claims a MiB for each record, so that no log is small.
+type memoryLog struct {
+	Store
+	stream   *cluster.Stream
+	subjects []string // empty: removed
+	watchers []func(offsets.Set)
+	start    uint64
+	reads    atomic.Int64
+	before   func(offset uint64) error // is called for each read
+}
+
+func (l *memoryLog) Stream() *cluster.Stream               { return l.stream }
+func (*memoryLog) Term() uint64                            { return 1 }
+func (*memoryLog) Leads() bool                             { return true }
+func (*memoryLog) Removes() bool                           { return true }
+func (*memoryLog) HasGaps() bool                           { return false }
+func (*memoryLog) InStore(uint64) bool                     { return false }
+func (*memoryLog) Erasures() uint64                        { return 0 }
+func (*memoryLog) Now() (time.Time, bool)                  { return time.Unix(1e9, 0), true }
+func (*memoryLog) StoredAt(_ uint64, stamp, _ int64) int64 { return stamp }
+func (*memoryLog) OffsetAt(int64) (uint64, error)          { return 100, nil }
+func (*memoryLog) AgedBelow(time.Duration) uint64          { return 0 }
+func (*memoryLog) Free(_, _ uint64) error                  { return nil }
+func (l *memoryLog) MoveStart(to uint64) error             { l.start = to; return nil }
+func (l *memoryLog) Reader(uint64) Reader                  { return &memoryReader{log: l} }
+
+func (*memoryLog) Consumers() []Consumer {
+	return []Consumer{{Name: "c", Filters: []string{"a.*"}, Left: offsets.Set{{End: End}}}}
+}
+
+func (l *memoryLog) Bounds() (start, end uint64, bytes int64) {
+	end = uint64(len(l.subjects))
+	return l.start, end, int64(end-l.start) << 20
+}
+
+func (l *memoryLog) FollowRemovals(tell func(offsets.Set)) func() {
+	l.watchers = append(l.watchers, tell)
+	return func() {}
+}
+
+func (l *memoryLog) Remove(records offsets.Set) error {
+	for _, r := range records {
+		clear(l.subjects[r.Start:r.End])
+	}
+	for _, tell := range l.watchers {
+		tell(records)
+	}
+	return nil
+}
+
+func (l *memoryLog) grow(random *rand.Rand, count int) {
+	for range count {
+		l.subjects = append(l.subjects, fmt.Sprintf("%c.%d", 'a'+random.IntN(2), random.IntN(30)))
+	}
+}
+
+type memoryReader struct {
+	log  *memoryLog
+	next uint64
+}
+
+func (r *memoryReader) Seek(offset uint64) { r.next = offset }
+func (*memoryReader) Leave()               {}
+func (*memoryReader) Close()               {}
+
+func (r *memoryReader) Next(visit func(*Record)) (uint64, error) {
+	if err := r.log.before(r.next); err != nil {
+		return r.next, err
+	}
+	r.log.reads.Add(1)
+	if subject := r.log.subjects[r.next]; subject != "" {
+		visit(&Record{Record: &wire.Record{Subject: []byte(subject), Value: make([]byte, r.next%50)}, Offset: r.next})
+	}
+	r.next++
+	return r.next, nil
+}
+
+type settings struct {
+	note   string
+	limits wire.Retention
+	per    uint32
+}
+
+var usualSettings = map[string]settings{
+	"no limits":   {},
+	"max_msgs":    {limits: wire.Retention{MaxRecords: 300}},
+	"max_bytes":   {limits: wire.Retention{MaxBytes: 20_000}},
+	"max_age":     {limits: wire.Retention{MaxAge: time.Hour}},
+	"per subject": {per: 2},
+	"work queue":  {note: `"retention":"workqueue"`},
+	"interest":    {note: `"retention":"interest"`},
+}
+
+// open returns a Stream whose log has 1,000 records.
+func (c settings) open(t *testing.T) (*Stream, *memoryLog) {
+	l := &memoryLog{before: func(uint64) error { return nil }, stream: &cluster.Stream{Partitions: make([]cluster.Partition, 1),
+		Retention: c.limits, KeepLatest: c.per, Notes: cluster.Notes{Note: "{" + c.note + "}"}}}
+	l.grow(rand.New(rand.NewPCG(1, 1)), 1000)
+	all := &Streams{Memory: &memory.New(1 << 30).Index}
+	t.Cleanup(func() {
+		if all.Close(); all.Memory.Used() != 0 {
+			t.Errorf("the indexes still count %d bytes", all.Memory.Used())
+		}
+	})
+	return all.Of(l), l
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// history publishes, removes and opens cursors ever further back. It returns what the cursors see.
+func history(t *testing.T, c settings, seed, from uint64) (seen []string) {
+	s, l := c.open(t)
+	check(t, s.Cover(from))
+	random := rand.New(rand.NewPCG(seed, 2))
+	var cursors []*subjectindex.Cursor
+	for round := range 12 {
+		l.grow(random, random.IntN(60))
+		next := uint64(max(0, len(l.subjects)-1-random.IntN(2<<round)))
+		check(t, s.LookFrom(next, func(x *subjectindex.Index) {
+			cursors = append(cursors, &subjectindex.Cursor{Next: next, Want: subjectindex.NewSelection("a.*")})
+			x.Open(cursors[round])
+			for _, c := range cursors {
+				offset, left, _ := x.Take(c)
+				seen = append(seen, fmt.Sprint(offset, left, c.Missed))
+			}
+		}))
+		if random.IntN(6) == 0 {
+			check(t, s.Remove(offsets.Of(next), l.Remove))
+		}
+	}
+	check(t, s.Look(func(x *subjectindex.Index) { seen = append(seen, fmt.Sprint(x.Bytes, slices.Collect(x.In(0, End)))) }))
+	return seen
+}
+
+// Consumers get the same records and counts from an index that begins at the end as from one of the whole stream.
+func TestPartialIndexIsExact(t *testing.T) {
+	all := maps.Clone(usualSettings)
+	all["thinned"] = settings{per: 5, limits: wire.Retention{MaxRecords: 70}}
+	all["tiny"] = settings{limits: wire.Retention{MaxRecords: 5}}
+	for name, c := range all {
+		for seed := range uint64(40) {
+			if got, want := history(t, c, seed, End), history(t, c, seed, 0); !slices.Equal(got, want) {
+				t.Fatalf("%s, seed %d:\n got %q\nwant %q", name, seed, got, want)
+			}
+		}
+	}
+}
+
+// Users of the end read only the end, and do not wait for Tend or another user that reads the whole log.
+func TestEndIsServedDuringBuild(t *testing.T) {
+	for name, c := range usualSettings {
+		t.Run(name, func(t *testing.T) {
+			s, l := c.open(t)
+			stuck, whole := make(chan error), make(chan error)
+			l.before = func(offset uint64) error {
+				if offset != 500 {
+					return nil
+				}
+				stuck <- nil
+				return <-stuck
+			}
+			go func() { whole <- s.Look(nil) }()
+			<-stuck
+			l.reads.Store(0)
+			check(t, s.CoverLast([]string{"a.*"}))
+			check(t, s.LookFrom(980, nil))
+			check(t, s.ConsumersChange(End))
+			check(t, s.Acknowledged("c", []uint64{990}, func() error { return nil }))
+			if l.reads.Load() > 50 || s.Rules().Consumed() != (l.subjects[990] == "") {
+				t.Errorf("%d records were read, and the acked one is %q", l.reads.Load(), l.subjects[990])
+			}
+			stuck <- io.ErrUnexpectedEOF
+			if err := <-whole; !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Fatalf("the build ends with %v", err)
+			}
+			l.before = func(uint64) error { return nil }
+			l.reads.Store(0)
+			if check(t, s.Look(nil)); l.reads.Load() != 500 {
+				t.Errorf("after an error in the middle, the build reads %d records", l.reads.Load())
+			}
+		})
+	}
+}
+
+// Many consumers, each further behind than the last, do not each read the log.
+func TestRisingLagsShareReads(t *testing.T) {
+	s, l := settings{}.open(t)
+	for lag := range uint64(1001) {
+		check(t, s.Cover(1000-lag))
+	}
+	if l.reads.Load() > 6000 {
+		t.Errorf("%d records were read", l.reads.Load())
+	}
+}
+
+// A description of a large stream reads nothing, and later ones come from the index.
+func TestEstimate(t *testing.T) {
+	for name, first := range map[string]uint64{"no limits": 0, "max_msgs": 700, "max_age": 100} {
+		s, l := usualSettings[name].open(t)
+		if e, err := s.Estimate(); e == nil || e.First != first || e.End != 1000 || l.reads.Load() > 0 || !s.Due() {
+			t.Errorf("%s: %+v after %d reads: %v", name, e, l.reads.Load(), err)
+		}
+		check(t, s.Tend(t.Context(), nil))
+		if e, err := s.Estimate(); e != nil || err != nil {
+			t.Errorf("%s, after Tend: %+v, %v", name, e, err)
+		}
+	}
+}
