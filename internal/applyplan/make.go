@@ -183,14 +183,21 @@ func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
 
 // orderStreams orders steps so that a stream gives up a subject before another one captures it. It updates captured.
 func (p *planner) orderStreams(steps []Step, captured map[string][]string) (ordered []Step) {
+	var candidates subjectTree // what the streams capture before or after the steps
+	for name, subjects := range captured {
+		candidates.add(name, subjects...)
+	}
+	for _, s := range steps {
+		candidates.add(s.Name, s.Stream.GetSubjects()...)
+	}
 	// holder returns the first other stream that captures a subject of the step.
-	holder := func(s *Step) (first string) {
-		for name, subjects := range captured {
-			if name != s.Name && (first == "" || name < first) && overlap(subjects, s.Stream.GetSubjects()...) {
-				first = name
+	holder := func(s *Step) string {
+		for _, name := range candidates.streams(s.Stream.GetSubjects()...) {
+			if name != s.Name && overlap(captured[name], s.Stream.Subjects...) {
+				return name
 			}
 		}
-		return first
+		return ""
 	}
 	for i := range steps {
 		steps[i].Follows = holder(&steps[i]) != ""
@@ -218,88 +225,110 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 
 // consumers returns the steps for consumers. The other arguments are the results of streams.
 func (p *planner) consumers(streams []Step, captured map[string][]string) (steps, removals []Step) {
-	stays := func(stream string) bool {
-		return !slices.ContainsFunc(streams, func(s Step) bool { return s.Action == Remove && s.Name == stream })
+	removed, restoring := map[string]bool{}, map[string]bool{}
+	for _, s := range streams {
+		removed[s.Name] = s.Action == Remove
 	}
-	var before, subjects []string
+	var before, after subjectTree
 	for _, st := range p.now.Streams {
-		before = append(before, st.Subjects...)
+		before.add(st.Name, st.Subjects...)
+		restoring[st.Name] = st.Restoring
 	}
-	for _, some := range captured {
-		subjects = append(subjects, some...)
+	for name, subjects := range captured {
+		after.add(name, subjects...)
 	}
-	old := map[string][]*adminv1.Consumer{} // teams may use one name in different streams
+	old, lacking := map[claim][]*adminv1.Consumer{}, map[*adminv1.Consumer]bool{}
 	for _, c := range p.now.Consumers {
-		if slices.ContainsFunc(c.Streams, stays) { // otherwise it goes with its streams
-			old[c.Name] = append(old[c.Name], c)
+		// A consumer goes with its last stream.
+		lacking[c] = slices.ContainsFunc(c.Streams, func(stream string) bool { return !removed[stream] })
+		for _, at := range claims(c.Name, after.streams(c.Filters...), c.Filters...) {
+			old[at] = append(old[at], c)
 		}
 	}
-	wanted := map[string][]string{} // filters, by name
+	wanted := map[claim]bool{}
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		old[c.Name] = slices.DeleteFunc(old[c.Name], func(has *adminv1.Consumer) bool {
-			if !shareStream(captured, c.Filter, has.Filters) {
-				return false
+		reads, twice := after.streams(c.Filter), false
+		for _, at := range claims(c.Name, reads, c.Filter) {
+			twice, wanted[at] = twice || wanted[at], true
+			for _, has := range old[at] {
+				if lacking[has] {
+					step, lacking[has] = p.changeConsumer(has, c), false
+					step.Differences = append(step.Differences, newStreams(has, reads, restoring)...)
+				}
 			}
-			step = p.changeConsumer(has, c)
-			step.Differences = append(step.Differences, p.newStreams(has, c.Filter, captured)...)
-			return true
-		})
-		twice := shareStream(captured, c.Filter, wanted[c.Name])
-		wanted[c.Name] = append(wanted[c.Name], c.Filter)
+		}
 		switch {
 		case twice:
 			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: give one of them another name")
-		case c.DeadLetter != "" && overlap(before, c.DeadLetter) && !overlap(subjects, c.DeadLetter):
+		case c.DeadLetter != "" && before.overlaps(c.DeadLetter) && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0:
-		case !overlap(subjects, c.Filter):
+		case len(reads) == 0:
 			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", c.Filter)
-		case c.DeadLetter != "" && !overlap(subjects, c.DeadLetter):
+		case c.DeadLetter != "" && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream captures that: add a stream", c.DeadLetter)
 		default:
 			steps = append(steps, step)
 		}
 	}
+	return steps, p.removeConsumers(lacking)
+}
+
+// removeConsumers returns the steps for the consumers that the file lacks. The cluster removes a consumer by its name,
+// and so all that have the name.
+func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool) (removals []Step) {
+	exported, stays, byName := p.now.exported(), map[string]bool{}, map[string][]*adminv1.Consumer{}
+	for _, c := range p.want.Consumers {
+		stays[c.Name] = true
+	}
 	for _, c := range p.now.Consumers {
-		// The cluster removes a consumer by its name, and so all that have the name.
-		t, all := Thing{KindConsumer, c.Name}, old[c.Name]
+		if lacking[c] {
+			byName[c.Name] = append(byName[c.Name], c)
+			stays[c.Name] = stays[c.Name] || foreignConsumer(c, exported) != ""
+		}
+	}
+	for _, c := range p.now.Consumers {
+		t, all := Thing{KindConsumer, c.Name}, byName[c.Name]
 		switch {
-		case !slices.Contains(all, c) || p.now.foreignConsumer(c) != "":
-		case wanted[c.Name] != nil || slices.ContainsFunc(all, func(c *adminv1.Consumer) bool { return p.now.foreignConsumer(c) != "" }):
+		case !lacking[c] || foreignConsumer(c, exported) != "":
+		case stays[c.Name]:
 			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, c.Filters[0]))
 		case c == all[0] && p.removes(t):
 			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
 		}
 	}
-	return steps, removals
+	return removals
 }
 
-// shareStream reports whether filter and one of others match subjects of the same stream. Two consumers with one name are then the same.
-func shareStream(captured map[string][]string, filter string, others []string) bool {
-	for _, subjects := range captured {
-		if overlap(subjects, filter) && overlap(subjects, others...) {
-			return true
-		}
+// claim is the name of a consumer with one of its streams or filters. Teams may use one name in different streams, so
+// two consumers are the same only if they share a claim.
+type claim struct{ name, stream, filter string }
+
+func claims(name string, streams []string, filters ...string) (all []claim) {
+	for _, stream := range streams {
+		all = append(all, claim{name: name, stream: stream})
 	}
-	return slices.Contains(others, filter)
+	for _, filter := range filters {
+		all = append(all, claim{name: name, filter: filter})
+	}
+	return all
 }
 
 // newStreams returns a difference if a consumer is not yet in all streams that its filter matches. Each stream has its own copy of the settings, and a
 // program that joins there first would make one with the defaults.
-func (p *planner) newStreams(old *adminv1.Consumer, filter string, captured map[string][]string) []Difference {
+func newStreams(old *adminv1.Consumer, reads []string, restoring map[string]bool) []Difference {
 	var more []string
-	for name, subjects := range captured {
-		restoring := slices.ContainsFunc(p.now.Streams, func(st *adminv1.Stream) bool { return st.Name == name && st.Restoring })
-		if overlap(subjects, filter) && !restoring && !slices.Contains(old.Streams, name) {
+	has := slices.Sorted(slices.Values(old.Streams))
+	for _, name := range reads {
+		if _, found := slices.BinarySearch(has, name); !found && !restoring[name] {
 			more = append(more, name)
 		}
 	}
 	if len(more) == 0 {
 		return nil
 	}
-	slices.Sort(more)
 	return []Difference{{"streams", strings.Join(old.Streams, ", "), strings.Join(slices.Concat(old.Streams, more), ", ")}}
 }
 

@@ -46,8 +46,9 @@ func Export(now *State) (f *File, notes []string) {
 			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
 		}
 	}
+	exported := now.exported()
 	for _, c := range now.Consumers {
-		if why := now.foreignConsumer(c); why != "" {
+		if why := foreignConsumer(c, exported); why != "" {
 			notes = append(notes, fmt.Sprintf("consumer %s is left out: %s", c.Name, why))
 		} else {
 			f.Consumers = append(f.Consumers, consumerOf(c))
@@ -78,11 +79,19 @@ func foreignStream(st *adminv1.Stream) string {
 	return ""
 }
 
-// foreignConsumer is foreignStream for a consumer.
-func (now *State) foreignConsumer(c *adminv1.Consumer) string {
-	exported := func(filter string) bool {
-		return slices.ContainsFunc(now.Streams, func(st *adminv1.Stream) bool { return foreignStream(st) == "" && overlap(st.Subjects, filter) })
+// exported returns the subjects of the streams that a file can create.
+func (now *State) exported() *subjectTree {
+	all := new(subjectTree)
+	for _, st := range now.Streams {
+		if foreignStream(st) == "" {
+			all.add(st.Name, st.Subjects...)
+		}
 	}
+	return all
+}
+
+// foreignConsumer is foreignStream for a consumer.
+func foreignConsumer(c *adminv1.Consumer, exported *subjectTree) string {
 	switch dead := c.Queue.GetDeadLetter(); {
 	case strings.HasSuffix(c.Name, ".redrive"):
 		return "it remembers the redrives of a queue"
@@ -90,9 +99,9 @@ func (now *State) foreignConsumer(c *adminv1.Consumer) string {
 		return "it has the name of a NATS consumer, STREAM.NAME"
 	case len(c.Filters) != 1:
 		return "it has several filters"
-	case !exported(c.Filters[0]):
+	case !exported.overlaps(c.Filters[0]):
 		return "no exported stream captures its filter"
-	case dead != "" && !exported(dead):
+	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
 	}
 	return ""

@@ -65,7 +65,7 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 		err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 			all, unanswered, err := cli.ListConsumers(ctx, s, true)
 			for _, st := range now.Streams {
-				if !needed(st) {
+				if len(unanswered) > 0 && !needed(st) {
 					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
 				}
 			}
