@@ -25,10 +25,7 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 	if m.target.NatsSettings == "" || len(m.source.Ranges) > 1 {
 		return nil
 	}
-	theirs := func(from, end uint64) ([]wire.Run, uint64, error) {
-		runs, next, err := m.Source.Read(ctx, m.source, 0, from, end)
-		return runs, next, atSource(err)
-	}
+	theirs := (&copier{Mirror: m}).sourceReader(ctx, m.source)
 	lacks, err := m.lacking(ctx)
 	if err == nil {
 		lacks, err = present(lacks, theirs)
@@ -62,10 +59,7 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	}
 	want, has := m.source.Ranges[0], offsets.Set{offsets.Range(ranges[0])}
 	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
-		found, err := present(has, func(from, end uint64) ([]wire.Run, uint64, error) {
-			runs, next, err := m.Target.read(ctx, m.Name, c.id, 0, from, end)
-			return runs, next, atTarget(err)
-		})
+		found, err := present(has, c.targetReader(ctx))
 		if err != nil {
 			return nil, err
 		}
@@ -82,6 +76,20 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 
 // reader reads one partition as Source.Read does.
 type reader func(from, end uint64) (runs []wire.Run, next uint64, err error)
+
+func (c *copier) sourceReader(ctx context.Context, st *Stream) reader {
+	return func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := c.Source.Read(ctx, st, c.number, from, end)
+		return runs, next, atSource(err)
+	}
+}
+
+func (c *copier) targetReader(ctx context.Context) reader {
+	return func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := c.Target.read(ctx, c.Name, c.id, c.number, from, end)
+		return runs, next, atTarget(err)
+	}
+}
 
 // present returns those offsets of a set at which read finds a record.
 func present(among offsets.Set, read reader) (found offsets.Set, err error) {

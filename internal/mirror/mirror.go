@@ -26,6 +26,8 @@ type Mirror struct {
 	Name   string // of the stream, on both sides
 	Source Source
 	Target Cluster
+	// SourceAddress is where a source from FromNATS is, in the form that Create gets.
+	SourceAddress string
 	// TargetAddress is how an erasure at the source names this mirror.
 	TargetAddress string
 	// TargetNATS creates the consumers of NATS clients at the target. Without it, the mirror reports that it cannot.
@@ -132,9 +134,11 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	}
 	_, missing := m.Find(ctx)
 	switch {
-	case missing == nil && st.Origin != m.target.Mirror.Origin:
-		return false, ErrAnew
-	case missing != nil && status.Code(missing) != codes.NotFound && status.Code(missing) != codes.PermissionDenied:
+	case missing == nil:
+		if err := m.checkOrigin(ctx, st); err != nil {
+			return false, err
+		}
+	case status.Code(missing) != codes.NotFound && status.Code(missing) != codes.PermissionDenied:
 		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
 		return false, missing
 	}
@@ -262,7 +266,7 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if err := m.adapt(ctx); err != nil {
 		return err
 	}
-	session := "session " + m.source.Session
+	session := m.source.Origin + ", session " + m.source.Session
 	copying, copyCtx := errgroup.WithContext(ctx)
 	copying.SetLimit(parallel)
 	for i := range m.source.Ranges {
@@ -288,8 +292,8 @@ func (m *Mirror) look(ctx context.Context) error {
 	if err != nil {
 		return atSource(err)
 	}
-	if st.Origin != m.target.Mirror.Origin {
-		return ErrAnew
+	if err := m.checkOrigin(ctx, st); err != nil {
+		return err
 	}
 	m.source = st
 	m.update(func() {

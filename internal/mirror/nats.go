@@ -40,8 +40,9 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Cluster struct{ Leader string }
 		State   struct {
 			Messages uint64
-			First    uint64 `json:"first_seq"`
-			Last     uint64 `json:"last_seq"`
+			First    uint64    `json:"first_seq"`
+			Last     uint64    `json:"last_seq"`
+			LastTime time.Time `json:"last_ts"`
 		}
 	}
 	if err := s.ask(ctx, "STREAM.INFO."+s.name, nil, &info); err != nil {
@@ -67,10 +68,10 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
+	st := &Stream{Origin: jetStreamOrigin + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
 		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
 		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
-		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages}
+		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages, LastTime: info.State.LastTime.UnixMilli()}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
 	return st, nil
 }

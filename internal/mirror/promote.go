@@ -100,7 +100,7 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	// A publisher may come as soon as the mirror has ended, so the ends must be known before. A mirror that still runs can only add to them.
 	ends, _, unknown := m.Target.ranges(ctx, m.target)
 	unknown = atTarget(unknown)
-	origin, paths := m.target.Mirror.Origin, []string{"restoring"}
+	origin, paths := m.origin(), []string{"restoring"}
 	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source.Ranges, ends) == 0 {
 		p.Sealed, paths = true, append(paths, "sealed")
 	}

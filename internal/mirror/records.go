@@ -115,19 +115,13 @@ func (c *copier) checkRecords(ctx context.Context) error {
 		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", ms, r.Key), r.Value...))
 	}
 	ours := make(map[uint64][sha256.Size]byte)
-	if err := eachRecord(last, func(from, end uint64) ([]wire.Run, uint64, error) {
-		runs, next, err := c.Target.read(ctx, c.Name, c.id, c.number, from, end)
-		return runs, next, atTarget(err)
-	}, func(offset uint64, r *wire.Record) error {
+	if err := eachRecord(last, c.targetReader(ctx), func(offset uint64, r *wire.Record) error {
 		ours[offset] = sumOf(r)
 		return nil
 	}); err != nil {
 		return err
 	}
-	return eachRecord(last, func(from, end uint64) ([]wire.Run, uint64, error) {
-		runs, next, err := c.Source.Read(ctx, c.source, c.number, from, end)
-		return runs, next, atSource(err)
-	}, func(offset uint64, r *wire.Record) error {
+	return eachRecord(last, c.sourceReader(ctx, c.source), func(offset uint64, r *wire.Record) error {
 		if sum, has := ours[offset]; has && sum != sumOf(r) {
 			return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, offset)
 		}

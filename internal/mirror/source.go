@@ -5,7 +5,7 @@
 // copied, and the target skips what it has. So a mirror can be killed at any time, and several can run at once.
 //
 // The target's catalog has the origin of the source. If that changes, or the last record of a partition differs from the source's, the
-// mirror stops.
+// mirror stops. checkOrigin has an exception for JetStream.
 package mirror
 
 import (
@@ -48,6 +48,7 @@ type Stream struct {
 	JetStream json.RawMessage
 	Rollups   bool   // it allows rollups, as key-value stores and object stores do; only with JetStream
 	Messages  uint64 // how many it holds; only with JetStream
+	LastTime  int64  // of its last message, even a removed one, in Unix ms; only with JetStream
 	// Unstable is how many offsets follow the ends of the ranges, and cannot be read until a transaction of Kafka ends.
 	Unstable uint64
 

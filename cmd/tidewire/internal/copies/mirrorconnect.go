@@ -165,7 +165,7 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 			Todo: "check the URL and the credentials; `tidewire mirror --help` says how to give them"}
 	}
 	s.closers = append(s.closers, source.Close)
-	m.Source = mirror.FromNATS(source, m.Name)
+	m.Source, m.SourceAddress = mirror.FromNATS(source, m.Name), where
 	return where, nil
 }
 

@@ -1,0 +1,101 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/offsets"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// jetStreamOrigin begins the origin of a stream of JetStream. Its creation time follows, since it has no id.
+const jetStreamOrigin = "JetStream, created "
+
+// origin returns the last origin of the source that the mirror has accepted.
+func (m *Mirror) origin() string {
+	if m.source != nil {
+		return m.source.Origin
+	}
+	return m.target.Mirror.Origin
+}
+
+// checkOrigin returns ErrAnew unless st is the stream that the target is a copy of.
+//
+// After a restart, nats-server can report another creation time for the same stream (its issue 8470). The messages
+// decide then: the server gives each its time, so a recreated stream has none with the sequence and time of an old one.
+// Without such evidence the mirror stops, because it could mix two streams.
+func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
+	last, known := m.source, m.origin()
+	switch {
+	case st.Origin == known:
+		return nil
+	case st.JetStream == nil || !strings.HasPrefix(known, jetStreamOrigin):
+		return ErrAnew
+	case last != nil && st.LastTime > 0 && st.LastTime == last.LastTime && st.Ranges[0].End == last.Ranges[0].End:
+		return nil // this also works for a drained work queue, of which neither side has a record
+	}
+	copied, err := m.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: m.target.Id}) // only asks for the end
+	if err != nil {
+		return atTarget(err)
+	}
+	if copied.EndOffset > 0 {
+		c := &copier{Mirror: m, id: m.target.Id, at: copied.EndOffset}
+		return c.findCommonRecord(ctx, st)
+	}
+	if m.SourceAddress != m.target.Mirror.Source || digest(st) != m.target.Mirror.Settings {
+		return ErrAnew
+	}
+	m.note("origin", "the source reports another creation time, and may be a new stream; the mirror follows it, because it has copied nothing yet")
+	return nil
+}
+
+// findCommonRecord looks for an offset that both sides know, the newest first. It returns ErrAnew if there is none, or
+// if they have different records there.
+func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
+	ranges, _, err := c.Target.ranges(ctx, c.target)
+	if err != nil {
+		return atTarget(err)
+	}
+	source := st.Ranges[0]
+	if source.End > 0 && source.End <= c.at { // the source knows the time of its last message even after removing it
+		if ours, err := c.copyAt(ctx, source.End-1); err != nil || ours != nil && ours.Time == st.LastTime {
+			return err
+		}
+	}
+	start, end := max(source.Start, ranges[0].Start), min(source.End, c.at)
+	for width := uint64(1); start < end; width *= 2 {
+		from := end - min(width, end-start)
+		err := eachRecord(offsets.Set{{Start: from, End: end}}, c.sourceReader(ctx, st), func(offset uint64, theirs *wire.Record) error {
+			switch ours, err := c.copyAt(ctx, offset); {
+			case err != nil || ours == nil:
+				return err
+			case ours.Time == theirs.Time && bytes.Equal(ours.Subject, theirs.Subject) && bytes.Equal(ours.Value, theirs.Value):
+				return errFound
+			}
+			return ErrAnew
+		})
+		if errors.Is(err, errFound) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		end = from
+	}
+	return fmt.Errorf("%w, as far as the mirror can tell: it has another creation time, and none of the copied messages", ErrAnew)
+}
+
+// errFound ends a search early.
+var errFound = errors.New("found")
+
+// copyAt returns the record of the target at an offset, or nil.
+func (c *copier) copyAt(ctx context.Context, offset uint64) (found *wire.Record, err error) {
+	err = eachRecord(offsets.Set{{Start: offset, End: offset + 1}}, c.targetReader(ctx), func(_ uint64, r *wire.Record) error {
+		found = new(*r)
+		return nil
+	})
+	return found, err
+}
