@@ -2,8 +2,6 @@ package main
 
 import (
 	"github.com/spf13/cobra"
-
-	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 )
 
 const completionLong = `Print the completion script for a shell. The script completes commands and flags, the names
@@ -22,7 +20,7 @@ To use completion only in this shell:
   fish        tidewire completion fish | source`
 
 // explainCompletion says how completion is installed.
-func explainCompletion(a *cli.App, root *cobra.Command) {
+func explainCompletion(root *cobra.Command) {
 	for _, c := range root.Commands() {
 		if c.Name() == "completion" {
 			c.Short, c.Long = "Print the completion script of a shell", completionLong

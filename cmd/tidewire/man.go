@@ -7,13 +7,12 @@ import (
 	"github.com/spf13/cobra/doc"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // manCommand writes the manual pages, for packages.
-func manCommand(a *cli.App, root *cobra.Command) *cobra.Command {
+func manCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
 		Short:  "Write the manual pages into a directory",

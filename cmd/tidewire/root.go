@@ -136,10 +136,10 @@ func rootCommand(a *cli.App) *cobra.Command {
 		examine.HealthCommand(a), examine.WhyCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
 		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),
 		serve.DemoCommand(a))
-	root.AddCommand(versionCommand(a), manCommand(a, root))
+	root.AddCommand(versionCommand(a), manCommand(root))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	explainCompletion(a, root)
+	explainCompletion(root)
 	refuseHelp(root)
 	a.RefuseUnknown(root)
 	cli.RefuseRepeats(root)

@@ -43,7 +43,7 @@ func configShowCommand(a *cli.App) *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			settings, err := func() ([]shownSetting, error) {
 				if running {
-					return settingsOfNode(a, c, cn)
+					return settingsOfNode(c, cn)
 				}
 				return settingsHere(a, c, file)
 			}()
@@ -58,13 +58,13 @@ func configShowCommand(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
 	cn = a.Connection(c)
 	v = a.View(c, []shownSetting{})
-	settingFlags(a, c, nil, "certs") // connection has that flag
+	settingFlags(c, nil, "certs") // connection has that flag
 	c.Flags().Lookup("certs").Usage = "`DIR` with the node's certificates; with --node, the directory with yours"
 	return c
 }
 
 // settingFlags adds a flag to c for each setting, except those in except. The shell completes flags that accept only a few words.
-func settingFlags(a *cli.App, c *cobra.Command, own map[string]string, except ...string) {
+func settingFlags(c *cobra.Command, own map[string]string, except ...string) {
 	config.AddFlags(c.Flags(), own, except...)
 	for _, s := range config.Table() {
 		if len(s.OneOf) > 0 && c.Flags().Lookup(s.Flag()) != nil {
@@ -97,7 +97,7 @@ func settingsHere(a *cli.App, c *cobra.Command, file string) (out []shownSetting
 }
 
 // settingsOfNode returns the settings of a running node.
-func settingsOfNode(a *cli.App, c *cobra.Command, cn *cli.Connection) (out []shownSetting, err error) {
+func settingsOfNode(c *cobra.Command, cn *cli.Connection) (out []shownSetting, err error) {
 	if given := config.Flags(c.Flags()); len(given) > 0 || c.Flags().Changed("config") {
 		which := "--config"
 		if len(given) > 0 {
