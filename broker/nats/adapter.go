@@ -36,7 +36,7 @@ func (a *adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
 }
 
 func (a *adapter) As(id auth.Identity) nats.Caller                                 { return caller{a.Node, a.Rights(id)} }
-func (a *adapter) LastingRights(id auth.Identity) Rights                           { return a.Rights(id) }
+func (a *adapter) LastingRights(id auth.Identity) nats.Rights                      { return a.Rights(id) }
 func (*adapter) Announced() (cluster, inside, outside string)                      { return "", "", "" }
 func (*adapter) Outside(net.Addr) bool                                             { return false }
 func (*adapter) StoreEvent(context.Context, string, []byte, wire.ID) (bool, error) { return false, nil }
@@ -48,13 +48,21 @@ func (a *adapter) Note(ctx context.Context, stream string, notes cluster.Notes) 
 	return a.UpdateStream(ctx, stream, cluster.StreamUpdate{Notes: notes})
 }
 
-func (a *adapter) Replicas(st *cluster.Stream) []Replica {
-	if node, ok := a.Node.(interface {
+func (a *adapter) Limits() nats.Limits                 { return nats.Limits(a.Node.Limits()) }
+func (a *adapter) Closed(why nats.Cause)               { a.Node.Closed(Cause(why)) }
+func (a *adapter) Rights(id auth.Identity) nats.Rights { return nats.Rights(a.Node.Rights(id)) }
+
+func (a *adapter) Replicas(st *cluster.Stream) (all []nats.Replica) {
+	node, ok := a.Node.(interface {
 		Replicas(*cluster.Stream) []Replica
-	}); ok {
-		return node.Replicas(st)
+	})
+	if !ok {
+		return []nats.Replica{{Name: a.name, Leads: true}}
 	}
-	return []Replica{{Name: a.name, Leads: true}}
+	for _, r := range node.Replicas(st) {
+		all = append(all, nats.Replica(r))
+	}
+	return all
 }
 
 func (a *adapter) Log(stream uint64, partition uint32) (nats.Log, error) {
@@ -72,7 +80,7 @@ func (a *adapter) Log(stream uint64, partition uint32) (nats.Log, error) {
 // caller is a Node for one client. The server has authorized the client.
 type caller struct {
 	Node
-	may Rights
+	may nats.Rights
 }
 
 func (caller) Acted(auth.Action, string, string, error)                    {}
@@ -161,4 +169,16 @@ func (l logAdapter) StoreLoss(name string, id uint64, lost consumers.Range, coun
 		return log.Lose(name, id, Loss{lost.Start, lost.End, count}, told)
 	}
 	return nil
+}
+
+func (l logAdapter) At(offset uint64, visit func(*nats.Record)) (bool, error) {
+	return l.Log.At(offset, func(r *Record) { visit((*nats.Record)(r)) })
+}
+
+func (l logAdapter) Reader(from uint64) nats.Reader { return readerAdapter{l.Log.Reader(from)} }
+
+type readerAdapter struct{ Reader }
+
+func (r readerAdapter) Next(visit func(*nats.Record)) (uint64, error) {
+	return r.Reader.Next(func(rec *Record) { visit((*nats.Record)(rec)) })
 }

@@ -4,10 +4,12 @@ package nats
 import (
 	"context"
 	"math"
+	"net"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
@@ -17,27 +19,25 @@ import (
 
 type (
 	// Cause says why the node has closed a connection.
-	Cause = nats.Cause
+	Cause nats.Cause
 	// Limits are the settings of a node that concern connections.
-	Limits = nats.Limits
-	// Reader reads the committed records of a Log, in order.
-	Reader = nats.Reader
+	Limits nats.Limits
 	// Record is one record of a Log.
-	Record = nats.Record
+	Record nats.Record
 	// Replica is a node with a copy of a Log.
-	Replica = nats.Replica
+	Replica nats.Replica
 	// Rights decides what a client may do.
-	Rights = nats.Rights
+	Rights nats.Rights
 	// Secured makes the TLS handshake of a connection.
-	Secured = nats.Secured
+	Secured nats.Secured
 )
 
 // The causes.
 const (
-	ClosedHandshake = nats.ClosedHandshake // the client did not say who it is in time
-	ClosedIdle      = nats.ClosedIdle      // it was silent for too long
-	ClosedFrame     = nats.ClosedFrame     // an operation took too long to arrive
-	ClosedUnread    = nats.ClosedUnread    // it does not read what it gets
+	ClosedHandshake = Cause(nats.ClosedHandshake) // the client did not say who it is in time
+	ClosedIdle      = Cause(nats.ClosedIdle)      // it was silent for too long
+	ClosedFrame     = Cause(nats.ClosedFrame)     // an operation took too long to arrive
+	ClosedUnread    = Cause(nats.ClosedUnread)    // it does not read what it gets
 )
 
 var (
@@ -62,6 +62,11 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	a := &adapter{Node: node, name: name, memory: memory.New(math.MaxInt64)}
 	a.rules.Memory = &a.memory.Index
 	return &Server{nats.New(a, name, log), &a.rules}
+}
+
+// Serve serves a client until its connection ends, and closes the connection. secure is nil in a node without TLS.
+func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
+	s.server.Serve(socket, id, nats.Secured(secure))
 }
 
 // StreamsChanged tells the server that streams have begun to serve, have changed, have another leader, or were deleted.

@@ -119,3 +119,17 @@ type LossLog interface {
 	// Lose finishes all records below lost.End and counts the loss. It also notes that a client knows of the losses below told.
 	Lose(name string, id uint64, lost Loss, told uint64) error
 }
+
+// Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
+type Reader interface {
+	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A
+	// record is valid until visit returns.
+	//
+	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
+	Next(visit func(*Record)) (next uint64, err error)
+	// Seek continues at an offset.
+	Seek(offset uint64)
+	// Leave releases most of what the reader holds, if it will not be used for a while.
+	Leave()
+	Close()
+}
