@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -12,7 +13,7 @@ import (
 // These limits are part of the state machine, like those in partition_producers.go.
 const (
 	// maxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a snapshot.
-	maxIDs = 1 << 18
+	maxIDs = raftstate.MostIDs
 	// idRetention is how long a partition remembers an id at least, if there are no more than maxIDs.
 	idRetention = 2 * time.Minute
 	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a partition, a producer

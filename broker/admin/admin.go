@@ -1,79 +1,215 @@
-// Package admin serves the gRPC services of a node (docs/reference/admin-api.md) for a program that implements the node
-// itself. A node from package broker does not need it.
+// Package admin implements the gRPC services of a node: streams, the node itself, its cluster, its configuration, health and reflection
+// (proto/admin/v1, docs/reference/admin-api.md).
+//
+// Every call passes the gate of package calls (intercept.go). The caller's permission is checked (access.go), and an
+// error becomes a status (errors.go).
 package admin
 
 import (
 	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/reflection"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/outlook"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The server, and the types that only it uses.
-type (
-	Access      = admin.Access
-	Cluster     = admin.Cluster
-	ClusterInfo = admin.ClusterInfo
-	Config      = admin.Config
-	Consumers   = admin.Consumers
-	Erasures    = admin.Erasures
-	Info        = admin.Info
-	Limit       = admin.Limit
-	Member      = admin.Member
-	Metrics     = admin.Metrics
-	Mover       = admin.Mover
-	Node        = admin.Node
-	Recoverer   = admin.Recoverer
-	Replica     = admin.Replica
-	Server      = admin.Server
-)
-
-// Requests to a node, and its answers.
-type (
-	ConsumerChange       = api.ConsumerChange
-	ConsumerState        = api.ConsumerState
-	DeadLetters          = api.DeadLetters
-	Decision             = api.Decision
-	Erase                = api.Erase
-	ErasingReplica       = api.ErasingReplica
-	Erasure              = api.Erasure
-	Move                 = api.Move
-	Moved                = api.Moved
-	RecoveryPlan         = api.RecoveryPlan
-	RecoveryRefusedError = api.RecoveryRefusedError
-	Redrive              = api.Redrive
-	Redriven             = api.Redriven
-	Reject               = api.Reject
-	Rejected             = api.Rejected
-	Restore              = api.Restore
-	Setting              = api.Setting
-	Settings             = api.Settings
-	SilentPartition      = api.SilentPartition
-	TransferRequest      = api.TransferRequest
-	UnfinishedRecord     = api.UnfinishedRecord
-	Work                 = api.Work
-)
-
-// The roles of a replica.
+// Limits of the API.
 const (
-	RoleLeader  = admin.RoleLeader
-	RoleLearner = admin.RoleLearner
-	RoleVoter   = admin.RoleVoter
+	maxReceive       = wire.MaxFilteredBatch + 64<<10 // bytes of one message to the node: the largest batch, or record with its subject and headers
+	streamWindow     = 256 << 10                      // bytes that the client of a call may send before the handler wants them, at first
+	grpcWindow       = 256 << 20                      // what gRPC takes that to be; see window
+	connWindow       = 32 << 20                       // the same for all calls of a connection; gRPC renews it as the bytes arrive
+	handshakeTimeout = 5 * time.Second                // from accept to the client's settings
+	readBuffer       = 4 << 10                        // bytes read ahead of one connection: calls are small
 )
 
-// RedriveSuffix follows the name of a queue in the name of the queue that remembers its redriven dead letters.
-const RedriveSuffix = api.RedriveSuffix
+// fullNode is all that the API needs of its node. Its methods are safe for concurrent use.
+type fullNode interface {
+	calls.Node
+	streamNode
+	// Sees returns a function that reports whether the client may know of a stream. Only one goroutine at a time may call it.
+	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	// MayList and MayRead report whether a client may see a consumer of these filters, and the keys of its records. That
+	// it may not is no refusal.
+	MayList(id *auth.Identity, filters []string) bool
+	MayRead(id *auth.Identity, filters []string) bool
+	SeesClients(*auth.Identity) bool
+	// Acted notes an administrative act in the audit log. request has its details.
+	Acted(id *auth.Identity, action, stream, request string, err error)
 
-// Errors of AccessService.
-var (
-	ErrNoCA           = api.ErrNoCA
-	ErrNoCertificates = admin.ErrNoCertificates
-	ErrNoTokens       = admin.ErrNoTokens
-)
+	// The error of these methods refuses a call that needs the part.
+	Cluster() (Cluster, error)
+	Recoverer() (Recoverer, error)
+	Consumers() (Consumers, error)
+	Eraser() (Erasures, error)
 
-// New makes a server, which Serve starts.
-func New(cfg Config) *Server { return admin.New(cfg) }
+	// Confirm waits until State has all that was acknowledged anywhere before the call.
+	Confirm(context.Context) error
+	// Forecast returns the latest forecast of the node, or nil. The server must not change it.
+	Forecast() *adminv1.Forecast
+	// Outlook and AskClients ask all nodes.
+	Outlook(context.Context) (*outlook.Cluster, error)
+	AskClients(context.Context, *roster.Query) (roster.Answer, error)
+	// Removals returns a number that changes when single records of a stream are removed by their offsets.
+	Removals(context.Context, *cluster.Stream) (uint64, error)
+	// ArchivedBytes returns what each partition of a stream has in object storage.
+	ArchivedBytes(*cluster.Stream) []uint64
+	// Restore adds records from a backup to a partition, and returns where the partition ends then.
+	Restore(context.Context, Restore) (end uint64, err error)
+	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
+	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
+}
 
-// Caller returns who makes a call. ctx is the one that the method gets.
-func Caller(ctx context.Context) *auth.Identity { return admin.Caller(ctx) }
+// streamNode is also part of Node, so it cannot change. The methods that change a
+// stream return when this node serves the change. With check they change nothing.
+type streamNode interface {
+	State() *cluster.State
+	// Replay returns the result of an earlier request with that id, when this node serves it. err can also say that this node does not
+	// serve it.
+	Replay(id, digest string) (st *cluster.Stream, found bool, err error)
+	CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error)
+	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error)
+	DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error)
+	UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
+	PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
+	Partitions(st *cluster.Stream) []wire.PartitionInfo
+	DeletedBytes(st *cluster.Stream) uint64 // what the files of a deleted stream take on this node; reads the disk
+	DeleteGrace() time.Duration
+	Info() Info
+}
+
+// Info is what the node tells about itself.
+type Info struct {
+	ID, Incarnation     uint64
+	Cluster, Version    string
+	Began               time.Time
+	Addresses           []string
+	Connections         int64
+	Streams, Partitions int
+	Limits              []Limit
+	DiskTotal, DiskFree uint64 // bytes; 0: not known
+}
+
+// Limit is one limit in force.
+type Limit struct {
+	Name  string
+	Value int64
+	Unit  string // "bytes", "ms" or "count"
+}
+
+// Server serves gRPC. New makes one, Serve runs it, Stop ends it.
+type Server struct {
+	// With these, a server that lacks a method does not compile. Otherwise the generated stubs would answer for it.
+	adminv1.UnsafeStreamServiceServer
+	adminv1.UnsafeNodeServiceServer
+	adminv1.UnsafeConfigServiceServer
+	adminv1.UnsafeClusterServiceServer
+	adminv1.UnsafeAutopilotServiceServer
+	adminv1.UnsafePartitionServiceServer
+	adminv1.UnsafeConsumerServiceServer
+	adminv1.UnsafeQueueServiceServer
+	adminv1.UnsafeFindingServiceServer
+	adminv1.UnsafeClientServiceServer
+	adminv1.UnsafeForecastServiceServer
+
+	node      fullNode
+	gate      *calls.Gate
+	services  Config
+	clusterID func() string
+	grpc      *grpc.Server
+	health    *health.Server
+	draining  atomic.Bool
+	reading   atomic.Int32 // goroutines that read the disk for a look at the cluster
+}
+
+// NewInside makes the server of a node of package broker. Other programs call New. Of services, it uses
+// only Access, Quotas, Backups, Log, Settings and Activity.
+func NewInside(node fullNode, gate *calls.Gate, services Config) *Server {
+	s := &Server{node: node, gate: gate, services: services, health: health.NewServer()}
+	s.clusterID = sync.OnceValue(func() string { return node.Info().Cluster })
+	s.grpc = grpc.NewServer(
+		grpc.Creds(callers{gate}),
+		grpc.InTapHandle(s.admit),
+		grpc.ReadBufferSize(0), // the meter has the buffer
+		grpc.ChainUnaryInterceptor(s.unary),
+		grpc.ChainStreamInterceptor(s.stream),
+		grpc.StatsHandler(connEnds{telemetry.ServerHandler()}),
+		grpc.ForceServerCodecV2(newCodec()),
+		grpc.MaxRecvMsgSize(maxReceive),
+		grpc.StaticStreamWindowSize(grpcWindow),
+		grpc.StaticConnWindowSize(connWindow),
+		grpc.MaxHeaderListSize(16<<10),
+		grpc.ConnectionTimeout(handshakeTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
+	)
+	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
+		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc} {
+		s.grpc.RegisterService(s.reads(service), s)
+	}
+	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
+	s.grpc.RegisterService(s.reads(adminv1.ForecastService_ServiceDesc), s)
+	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)
+	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), services.Quotas)
+	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), services.Backups)
+	s.grpc.RegisterService(s.reads(adminv1.AutopilotService_ServiceDesc), s)
+	s.grpc.RegisterService(s.reads(adminv1.PartitionService_ServiceDesc), s)
+	if services.Log != nil {
+		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), services.Log)
+	}
+	s.grpc.RegisterService(s.reads(healthpb.Health_ServiceDesc), s.health)
+	reflection.Register(s.grpc)
+	s.SetCutOff(false)
+	return s
+}
+
+// Serve accepts connections from l until Stop.
+func (s *Server) Serve(l net.Listener) error { return s.grpc.Serve(l) }
+
+// Drain tells clients that watch the node's health that it stops. The server answers calls until Stop.
+func (s *Server) Drain() {
+	s.draining.Store(true)
+	s.health.Shutdown()
+}
+
+// Disconnect closes all connections without a word. Stop must follow.
+func (s *Server) Disconnect() { s.grpc.Stop() }
+
+// Stop lets calls under way end, until ctx ends. Streams that only watch end at once.
+func (s *Server) Stop(ctx context.Context) {
+	s.Drain()
+	s.gate.Stop()
+	stop := context.AfterFunc(ctx, s.grpc.Stop)
+	defer stop()
+	s.grpc.GracefulStop()
+}
+
+// SetCutOff tells the server whether its node is partitioned from the other nodes. While it is, the health service says
+// NOT_SERVING, and calls of LogService fail with UNAVAILABLE within a second.
+func (s *Server) SetCutOff(is bool) {
+	s.gate.CutOff.Store(is)
+	status := healthpb.HealthCheckResponse_SERVING
+	if is {
+		status = healthpb.HealthCheckResponse_NOT_SERVING
+	}
+	s.health.SetServingStatus("", status) // has no effect after Drain
+	for name := range s.grpc.GetServiceInfo() {
+		s.health.SetServingStatus(name, status)
+	}
+}

@@ -51,7 +51,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		return
 	}
 	request := call.request()
-	held := c.memory.Transit.Open()
+	held := c.node.Transit(conn, r.Header.Values("Authorization"))
 	defer held.Close()
 	err := decode(counted{http.MaxBytesReader(w, r.Body, mostRequestBytes), held}, request)
 	if _, full := errors.AsType[*memory.FullError](err); full {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -70,7 +70,7 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	if err != nil {
 		return nil, err
 	}
-	id, settings := admin.Caller(ctx), c.node.Settings()
+	id, settings := calls.Caller(ctx), c.node.Settings()
 	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version}, nil
 }
 
@@ -79,9 +79,9 @@ func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource str
 	if preview || c.node.Settings().Writable {
 		return nil
 	}
-	err := &auth.DeniedError{Identity: admin.Caller(ctx).String(), Action: action, Resource: resource,
+	err := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: action, Resource: resource,
 		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
-	c.node.Refused(admin.Caller(ctx), action, err)
+	c.node.Refused(calls.Caller(ctx), action, err)
 	return err
 }
 

@@ -18,10 +18,9 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
-	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
-	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
 )
 
@@ -46,16 +45,15 @@ type Settings struct {
 
 // Console implements web.Console.
 type Console struct {
-	node   Node
-	admin  *admin.Server
-	log    *logapi.Service
-	calls  map[string]call
-	memory *memory.Memory
+	node  fullNode
+	admin *admin.Server
+	log   *logapi.Service
+	calls map[string]call
 }
 
-// New makes a console.
-func New(node Node, api *admin.Server, log *logapi.Service) *Console {
-	c := &Console{node: node, admin: api, log: log, memory: memory.Of(node)}
+// NewInside makes the console of a node of package broker. Other programs call New.
+func NewInside(node fullNode, api *admin.Server, log *logapi.Service) *Console {
+	c := &Console{node: node, admin: api, log: log}
 	c.calls = c.allCalls()
 	return c
 }

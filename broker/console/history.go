@@ -45,10 +45,8 @@ func ageOf(step int) int64 { return (time.Duration(step)*HistoryStep + HistorySt
 
 func (c *Console) pastPulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]pastPoint, error) {
 	out := []pastPoint{}
-	if h, ok := c.node.(Historian); ok {
-		for step, pulses := range slices.Backward(h.PastPulses(ctx)) {
-			out = append(out, pastPoint{Age: ageOf(step), Pulses: pulses})
-		}
+	for step, pulses := range slices.Backward(c.node.PastPulses(ctx)) {
+		out = append(out, pastPoint{Age: ageOf(step), Pulses: pulses})
 	}
 	return out, nil
 }
@@ -79,13 +77,11 @@ func (c *Console) pastOfConsumer(ctx context.Context, r *adminv1.GetConsumerRequ
 // pastOf returns the points of a series, the oldest first. A sum that lacks one of the partitions would be too low, so it is a gap.
 func (c *Console) pastOf(ctx context.Context, of Series, partitions int) []pastPoint {
 	out := []pastPoint{}
-	if h, ok := c.node.(Historian); ok {
-		for step, sum := range slices.Backward(h.PastSums(ctx, of)) {
-			if sum.Partitions >= partitions {
-				out = append(out, pastPoint{Age: ageOf(step), Value: &sum.Value})
-			} else if len(out) > 0 {
-				out = append(out, pastPoint{Age: ageOf(step)})
-			}
+	for step, sum := range slices.Backward(c.node.PastSums(ctx, of)) {
+		if sum.Partitions >= partitions {
+			out = append(out, pastPoint{Age: ageOf(step), Value: &sum.Value})
+		} else if len(out) > 0 {
+			out = append(out, pastPoint{Age: ageOf(step)})
 		}
 	}
 	return out

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -90,7 +90,7 @@ type shownPulse struct {
 
 func (c *Console) pulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]shownPulse, error) {
 	out := []shownPulse{}
-	for _, p := range c.node.Pulses(ctx, admin.Caller(ctx)) {
+	for _, p := range c.node.Pulses(ctx, calls.Caller(ctx)) {
 		shown, err := c.admin.ShowForecast(ctx, p.Forecast)
 		if err != nil {
 			return nil, err

@@ -8,8 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	client "github.com/tidewire/tidewire/client/go"
+
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
@@ -42,6 +45,13 @@ func (*adapter) Outside(net.Addr) bool                                          
 func (*adapter) StoreEvent(context.Context, string, []byte, wire.ID) (bool, error) { return false, nil }
 func (*adapter) CountConsumers(context.Context, *cluster.Stream) (int, error) {
 	return 0, errors.ErrUnsupported
+}
+
+func (a *adapter) Publishers() *inside.Pool {
+	return &inside.Pool{State: &a.memory.State, PerHost: true,
+		Connect: func(ctx context.Context, id auth.Identity, _ inside.Use) (*client.Client, error) {
+			return a.Connect(ctx, id)
+		}}
 }
 
 func (a *adapter) Note(ctx context.Context, stream string, notes cluster.Notes) (*cluster.Stream, error) {

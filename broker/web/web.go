@@ -135,6 +135,9 @@ func New(cfg Config) *Server {
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          zap.NewStdLog(cfg.Logger),
 		ConnState: func(c net.Conn, state http.ConnState) {
+			if c, ok := c.(interface{ SetIdle(bool) }); ok {
+				c.SetIdle(state == http.StateIdle)
+			}
 			if state == http.StateClosed && cfg.API != nil {
 				cfg.API.Closed(c)
 			}

@@ -357,6 +357,9 @@ func (c *cursor) dropFrame() {
 	c.s.consumed(c.frame)
 	c.frame = item{}
 	c.runs, c.batches, c.inBatch = nil, nil, false
+	if c.s.held.Memory != nil { // an idle reader keeps no frame alive
+		c.run, c.batch, c.it, c.record, c.subject.seen = wire.Run{}, wire.Batch{}, wire.Iterator{}, wire.Record{}, nil
+	}
 }
 
 // take returns the next frame or error. It waits if there is none.
@@ -374,6 +377,9 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 			c.taken, s.queue, c.at = s.queue, c.taken[:0], 0
 			s.mu.Unlock()
 			continue
+		}
+		if s.held.Memory != nil {
+			c.taken, s.queue, c.at = nil, nil, 0
 		}
 		err := s.err
 		s.mu.Unlock()

@@ -165,6 +165,7 @@ func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err 
 		}
 	}
 	if !ok {
+		*r = Record{}
 		final, err = c.nextFrame(ctx)
 		return false, final, err
 	}
@@ -255,7 +256,7 @@ func (c *Consumer) endFrameLocked() {
 		}
 	}
 	c.part = nil
-	d.session.creditLocked(d.size)
+	c.records.endLocked()
 	if c.manual {
 		p.commitLocked() // of records that the filter left out
 	}

@@ -28,6 +28,14 @@ func (c *deliveredRecords) begin(d delivered, from uint64) {
 	c.batches, c.inBatch = nil, false
 }
 
+// endLocked ends the frame. An idle member does not keep it alive.
+func (c *deliveredRecords) endLocked() {
+	if c.d.doneLocked(); c.d.cost > 0 {
+		c.subject.seen = nil
+	}
+	*c = deliveredRecords{subject: c.subject}
+}
+
 // next sets r to the next record. ok is false after the last one. After an error that matches ErrMalformed, next continues after the
 // records that do not decode. After ErrChecksum, the frame is of no use.
 func (c *deliveredRecords) next(r *Record) (ok bool, err error) {

@@ -34,6 +34,7 @@ type member struct {
 	filter      string
 	window      int64
 	room        link.Room // nil: the window does not grow
+	held        held
 	joinAll     bool
 	ask         wire.Consume  // what all CONSUME frames have in common
 	needs       wire.Features // that the nodes must have besides consumers
@@ -73,6 +74,7 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 		filter:  filter,
 		window:  int64(cfg.window),
 		room:    roomFor(ctx, cfg.fixed),
+		held:    held{link.MemoryOf(ctx)},
 		joinAll: cfg.joinAll,
 		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
 		parts:   make(map[partitionKey]*memberPart),

@@ -161,6 +161,11 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 		s.creditLocked(size)
 		return err
 	}
+	if d.cost, err = s.p.m.held.take(d.runs); err != nil {
+		own.free()
+		s.p.m.endLocked(err)
+		return nil
+	}
 	d.session, d.buf, d.body, d.size, d.arrived = s, own, f.Body, size, time.Now()
 	s.p.m.addLocked(*d)
 	return nil
@@ -307,7 +312,7 @@ func (s *memberSession) dropLocked() {
 			return false
 		}
 		d.buf.free()
-		s.creditLocked(d.size)
+		d.doneLocked()
 		return true
 	})
 }
@@ -322,7 +327,14 @@ type delivered struct {
 	deliveries uint32 // of a queue
 	count      int    // with OnDemand: number of records
 	size       int64
+	cost       int64 // in member.held
 	arrived    time.Time
 	err        error
 	lostBelow  uint64 // err tells of deleted records below this offset, and the node waits for a confirmation
+}
+
+// doneLocked counts the frame as processed.
+func (d *delivered) doneLocked() {
+	d.session.p.m.held.release(d.cost)
+	d.session.creditLocked(d.size)
 }

@@ -580,11 +580,18 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		if e.Retriable() || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
 			break // damaged on the way; the client's copy is good
 		}
+		if p.dropRefusedLocked(i, b, e) {
+			break
+		}
 		b.resend = false
 		if e.Code == wire.CodeBadSequence { // the node cannot use these sequences
 			p.expired = p.c.cfg.idempotent
 		}
 		err := fromWire(e)
+		if e.Code == wire.CodeDenied {
+			p.rounds = 0  // the later batches need not wait
+			err.Value = 0 // it is a place in the batch, which the caller does not know
+		}
 		switch {
 		case !p.c.cfg.idempotent:
 		case b.maybeStored: // an earlier attempt may have stored it, so later batches must not use its sequence

@@ -205,7 +205,7 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 			switch {
 			case !got || !s.live: // what is left of a lost session comes again
 				q.open, q.left = false, 0
-				s.creditLocked(q.records.d.size)
+				q.records.endLocked()
 			case p.isDoneLocked(&d.Record):
 				p.held++
 				p.doneLocked(d.Offset)
@@ -322,7 +322,7 @@ func (q *Queue) returnLocked(c *deliveredRecords) {
 		}
 	}
 	s := c.d.session
-	s.creditLocked(c.d.size)
+	c.endLocked()
 	for _, o := range offsets {
 		if s.live {
 			s.p.kind.(*queuePart).sendLocked(wire.Consumed{Offset: o.start, Count: o.end - o.start, Outcome: wire.OutcomeReturn})

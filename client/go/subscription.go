@@ -44,7 +44,8 @@ type Subscription struct {
 	filter string
 	window int64
 	room   link.Room // nil: the window does not grow
-	lent   bool      // a record is valid only until the next one
+	held   held
+	lent   bool // a record is valid only until the next one
 
 	atLeader     bool      // see AtLeader
 	askedLeaders time.Time // when followLeadersLocked last asked; guarded by mu
@@ -55,6 +56,7 @@ type Subscription struct {
 	received       map[partitionKey]uint64 // by partition: the offset that the node sends next
 	queue          []item                  // frames that the iterating goroutine has not taken yet
 	unconsumed     int64                   // bytes of frames that arrived and are not consumed
+	lacks          int64                   // the subscription pauses, because held had no room for so many bytes
 	main           *readSession            // reads all partitions that its node has; nil while it is being opened
 	extra          []*readSession          // read the partitions that the node of main does not have
 	opening        bool                    // reopenLocked runs
@@ -77,6 +79,7 @@ type item struct {
 	buf  *buffer
 	body []byte // the body of the frame, in buf
 	size int64  // the size of the frame, which counts against the window
+	cost int64  // in Subscription.held
 	from *readSession
 	err  error
 }
@@ -103,6 +106,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		filter:   filter,
 		window:   int64(cfg.window),
 		room:     roomFor(ctx, cfg.fixed),
+		held:     held{link.MemoryOf(ctx)},
 		lent:     cfg.lent,
 		atLeader: cfg.atLeader,
 		start:    cfg.from(),
@@ -388,12 +392,16 @@ func (b *readSession) endedLocked(err *Error) {
 
 // reopenLocked subscribes again in the background, after delay.
 func (s *Subscription) reopenLocked(delay time.Duration) {
-	if s.opening || s.err != nil {
+	if s.opening || s.err != nil || s.lacks > 0 && s.unconsumed > 0 { // consumed ends the pause
 		return
 	}
+	lacks := s.lacks
+	s.lacks = 0
 	s.opening = s.c.spawn(func() {
 		err := error(nil)
-		if delay > 0 {
+		if lacks > 0 {
+			err = s.held.Await(lacks)
+		} else if delay > 0 {
 			err = s.c.sleep(s.c.ctx, 0, delay)
 		}
 		for attempt := 0; err == nil; attempt++ {
@@ -460,6 +468,14 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		s.consumed(it)
 		return nil
 	}
+	if it.cost, err = s.held.take(runs); err != nil {
+		s.lacks = it.cost
+		s.unsubscribeLocked()
+		s.reopenLocked(0)
+		s.mu.Unlock()
+		it.buf.free()
+		return nil
+	}
 	s.received[key] = max(s.received[key], h.Next)
 	s.addLocked(it)
 	if outside {
@@ -496,6 +512,9 @@ func (s *Subscription) addLocked(it item) {
 func (s *Subscription) consumed(it item) {
 	s.mu.Lock()
 	s.unconsumed -= it.size
+	if s.held.release(it.cost); s.lacks > 0 {
+		s.reopenLocked(0)
+	}
 	sub := it.from
 	if sub == nil || !sub.live {
 		sub = s.main // it got less credit because this frame was still waiting
@@ -554,6 +573,7 @@ func (s *Subscription) Close() error {
 func (s *Subscription) clearQueueLocked() {
 	for _, it := range s.queue {
 		s.unconsumed -= it.size
+		s.held.release(it.cost)
 		it.buf.free()
 	}
 	clear(s.queue)

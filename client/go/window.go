@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // spareCredit is the part of a connection's credit limit that growing windows leave to later readers.
@@ -35,5 +36,35 @@ func (b *readSession) widenLocked() {
 		b.reserved += more
 		b.uncredited += b.granted
 		b.granted *= 2
+	}
+}
+
+// held counts the frames of a reader. The zero value has no limit.
+type held struct{ link.Memory }
+
+// frameCost is about what a frame that waits needs besides its bytes.
+const frameCost = 512
+
+// take counts a frame with these runs, including its largest batch after decompression.
+func (h held) take(runs []byte) (cost int64, err error) {
+	if h.Memory == nil {
+		return 0, nil
+	}
+	raw := uint32(0)
+	for run, rest, err := wire.NextRun(runs); err == nil; run, rest, err = wire.NextRun(rest) {
+		for b, err := wire.ParseBatch(run.Batches); err == nil; b, err = wire.ParseBatch(run.Batches) {
+			raw, run.Batches = max(raw, b.DecompressedBytes()), run.Batches[len(b.Bytes):]
+		}
+		if len(rest) == 0 {
+			break
+		}
+	}
+	cost = frameCost + int64(len(runs)) + int64(raw)
+	return cost, h.Take(cost)
+}
+
+func (h held) release(cost int64) {
+	if cost > 0 {
+		h.Release(cost)
 	}
 }

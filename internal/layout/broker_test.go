@@ -18,12 +18,11 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
-	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "consumerauth", "api", "external",
+	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "quota", "subjectindex", "streamrules", "scope", "frontend/calls", "external",
 	"natscodec/protocol", "natscodec/jsapi",
 	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
 	"frontend/native",
-	"frontend/admin", "frontend/logapi",
-	"gateway",
+	"frontend/inside", "frontend/records",
 	"frontend/httpapi",
 	"frontend/nats", "frontend/natsport",
 	"frontend/kafka/coordinator", "frontend/kafka",
@@ -60,7 +59,7 @@ func TestOrderOfBroker(t *testing.T) {
 }
 
 // doors serve clients. The engine and replica.Reader decide for them, so they must not reach a log by themselves.
-var doors = []string{"internal/frontend", "internal/gateway", "nats", "logapi", "admin", "console", "web"}
+var doors = []string{"internal/frontend", "nats", "logapi", "admin", "console", "web"}
 
 func TestDoorsReachNoLog(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {

@@ -6,3 +6,6 @@ import "time"
 
 // BallotWriteAge returns for how long a *raft.Group has been writing its term or vote, or 0. It does not block.
 var BallotWriteAge func(group any) time.Duration
+
+// MostIDs is how many ids of records a partition remembers. It is part of the state machine.
+const MostIDs = 1 << 18

@@ -79,6 +79,14 @@ type Batch struct {
 	badTime    int64  // a time that CheckTime refuses; 0 if Check has found none
 }
 
+// DecompressedBytes returns how many bytes Raw needs for a compressed batch, and 0 for any other.
+func (b *Batch) DecompressedBytes() uint32 {
+	if !b.Compressed() || len(b.records) < 4 {
+		return 0
+	}
+	return min(binary.LittleEndian.Uint32(b.records), MaxBatch)
+}
+
 // ParseBatch decodes the header of the batch at the start of b. Other bytes may follow
 // the batch. It checks only the header. Verify checks the CRC, and Check the records.
 //

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -16,7 +16,7 @@ import (
 
 // Applicant is a client that asks to join a consumer.
 type Applicant struct {
-	May      consumerauth.Rights
+	May      scope.Rights
 	ByRules  bool // clients may have different rights
 	ReadsAll bool // the client may read every subject
 }
@@ -41,7 +41,7 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
 	p, err := a.plan(q, who, nil)
-	var elsewhere []api.ConsumerState
+	var elsewhere []admin.ConsumerState
 	if err == nil && !p.exists {
 		if elsewhere, err = a.consumers.elsewhere(ctx, a.part.Stream(), q, who); err == nil {
 			p, err = a.plan(q, who, elsewhere)
@@ -76,21 +76,21 @@ func (a *Partition) reconfigured(name string) {
 }
 
 // plan decides about a CONSUME. elsewhere is the result of Consumers.elsewhere.
-func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []api.ConsumerState) (p joinPlan, err error) {
+func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
-	if err := consumerauth.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
+	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
 	if st.FromBackup() {
 		return p, errRestoring(st)
 	}
 	for i := range elsewhere {
-		if err := consumerauth.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
+		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
 			return p, err
 		}
 	}

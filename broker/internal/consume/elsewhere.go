@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,7 +23,7 @@ import (
 // the same filters if any has, and is that of the oldest stream.
 //
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]api.ConsumerState, error) {
+func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
 	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -33,11 +33,11 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		})
 		return len(others) == 0
 	})
-	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
-		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !consumerauth.Reaches(c.Config.Filters, here)
+	found = slices.DeleteFunc(found, func(c admin.ConsumerState) bool {
+		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
 	})
-	slices.SortFunc(found, func(a, b api.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
-	if i := slices.IndexFunc(found, func(c api.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
+	slices.SortFunc(found, func(a, b admin.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
+	if i := slices.IndexFunc(found, func(c admin.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
 		found[0], found[i] = found[i], found[0]
 		return found, nil
 	}
@@ -45,7 +45,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	// that the consumer is not new.
 	inherits := q.Config.Kind == wire.KindQueue && keptSettings(q) != 0 || q.Start.From != wire.FromFirst
 	for _, silent := range others {
-		if who.ByRules && !who.ReadsAll || inherits && consumerauth.Reaches(q.Config.Filters, silent) {
+		if who.ByRules && !who.ReadsAll || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
 		}
@@ -58,7 +58,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 //
 // The partition remembers those streams, and tells the others. That is not replicated. After a new leader, the streams that still lack the consumer
 // count as later ones, which loses nothing.
-func (a *Partition) startOf(q *wire.Consume, elsewhere []api.ConsumerState) wire.Start {
+func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wire.Start {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	here := a.part.Stream().ID
@@ -68,14 +68,14 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []api.ConsumerState) wire
 		before, streams = c.Config.Filters, a.madeFor[q.Consumer]
 	}
 	delete(a.madeFor, q.Consumer)
-	switch i := slices.IndexFunc(elsewhere, func(c api.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
+	switch i := slices.IndexFunc(elsewhere, func(c admin.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
 	case i < 0 && len(elsewhere) > 0:
 		return wire.Start{From: wire.FromFirst}
 	case i >= 0 && elsewhere[i].MadeFor != nil:
 		streams = slices.Compact(slices.Sorted(slices.Values(elsewhere[i].MadeFor)))
 	default:
 		for _, st := range a.consumers.Catalog.State().Living() {
-			if st.ID != here && consumerauth.Reaches(q.Config.Filters, st) && !consumerauth.Reaches(before, st) && !slices.Contains(streams, st.ID) {
+			if st.ID != here && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(streams, st.ID) {
 				streams = append(streams, st.ID)
 			}
 		}
@@ -99,7 +99,7 @@ func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subject
 		here[c.Name] = here[c.Name] || c.Stream.ID == st.ID
 	}
 	for _, c := range all {
-		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && consumerauth.Reaches(c.Config.Filters, added) && !consumerauth.Reaches(c.Config.Filters, st) {
+		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && scope.Reaches(c.Config.Filters, added) && !scope.Reaches(c.Config.Filters, st) {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("stream %q has a consumer %q, and another consumer with that name reads the new subjects, "+
 				"so the two would become one: give the subjects to another stream", st.Name, c.Name)}
 		}
@@ -118,7 +118,7 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		}
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
-			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: api.ConsumerState{Name: name, Config: c.Config,
+			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
 				MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
 		}
 		a.mu.Unlock()

@@ -75,32 +75,44 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 			return nil, err
 		}
 	}
-	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && has(b.Iterate(raw), removesAll) {
+	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && first(b.Iterate(raw), removesAll) >= 0 {
 		if g.caller == nil {
 			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + streamrules.RollupHeader}
 		}
 		if err := g.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...); err != nil {
-			return nil, err
+			return nil, &RecordError{Index: first(b.Iterate(raw), removesAll), Err: err}
 		}
 	}
-	if g.caller != nil && st.KeepLatest > 0 && !g.keys && has(b.Iterate(raw), func(r *wire.Record) bool { return len(r.Key) > 0 }) {
+	if g.caller != nil && st.KeepLatest > 0 && !g.keys && first(b.Iterate(raw), hasKey) >= 0 {
 		if err := g.caller.mayChangeKeys(st); err != nil {
-			return nil, err
+			return nil, &RecordError{Index: first(b.Iterate(raw), hasKey), Err: err}
 		}
 		g.keys = true
 	}
 	return raw, nil
 }
 
-// has reports whether is holds for any of the records.
-func has(it wire.Iterator, is func(*wire.Record) bool) bool {
+// first returns the index of the first record for which is holds, or -1.
+func first(it wire.Iterator, is func(*wire.Record) bool) int {
 	for rec := (wire.Record{}); it.Next(&rec); {
 		if is(&rec) {
-			return true
+			return int(rec.OffsetDelta)
 		}
 	}
-	return false
+	return -1
 }
+
+func hasKey(r *wire.Record) bool { return len(r.Key) > 0 }
+
+// RecordError says which record is the first reason for the refusal of a batch.
+type RecordError struct {
+	Index int
+	Err   error
+}
+
+func (e *RecordError) Error() string { return e.Err.Error() }
+
+func (e *RecordError) Unwrap() error { return e.Err }
 
 // removesAll reports whether a record replaces all older ones for clients of NATS. With the value "sub" it replaces only those of its own subject,
 // which is how these clients remove a key.
@@ -222,7 +234,7 @@ func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) erro
 				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the access rules: send smaller batches", MostMatches/filters, filters)}
 		}
 		if err := g.allow(st, rec.Subject); err != nil {
-			return err
+			return &RecordError{Index: int(rec.OffsetDelta), Err: err}
 		}
 		if len(w.subjects) < remember {
 			w.subjects[string(rec.Subject)] = struct{}{}

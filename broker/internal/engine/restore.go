@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -38,7 +38,7 @@ type restoreAnswer struct {
 }
 
 // Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
-func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
+func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	en := c.engine
 	format := cluster.FormatRestore
 	if r.LostEnd > 0 {
@@ -62,7 +62,7 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
-		if err == nil && b.Headers() && wire.MayDelay(raw) && has(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) {
+		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
 			err = en.AllRead(cluster.FormatDelays)
 		}
 		return err
@@ -84,7 +84,7 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 }
 
 // answerRestore answers AskRestore.
-func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAnswer, err error) {
+func (en *Engine) answerRestore(ctx context.Context, r admin.Restore) (a restoreAnswer, err error) {
 	if a.End, err = en.restoreHere(ctx, &r); err != nil {
 		a.Refused = en.WireError(err)
 	}
@@ -92,7 +92,7 @@ func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAn
 }
 
 // restoreHere adds the records to a partition that this node leads.
-func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, error) {
+func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return 0, err

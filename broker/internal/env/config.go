@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
@@ -118,7 +118,7 @@ type Config struct {
 	Authorizer auth.Authorizer
 	// Settings shows and reloads the node's configuration for the admin API. Default: none, for a node that was not started from a
 	// configuration.
-	Settings api.Settings
+	Settings admin.Settings
 
 	// Clock tells the time that is stored with records. Default time.Now.
 	Clock func() time.Time
@@ -254,11 +254,7 @@ func (c Config) WithDefaults() Config {
 	}
 	def(&c.MemoryLimit, int64(float64(sys.AvailableMemory())*memoryShare))
 	if c.MaxConnections == 0 {
-		cost := int64(connectionCost)
-		if c.secure() {
-			cost += tlsCost
-		}
-		c.MaxConnections = min(sys.OpenFileLimit()*7/10, int(min(c.MemoryLimit/connectionShare/cost, 1<<20)))
+		c.MaxConnections = min(sys.OpenFileLimit()*7/10, int(min(c.MemoryLimit/connectionShare/connectionBytes(&c), 1<<20)))
 	}
 	if c.MaxRequests == 0 {
 		c.MaxRequests = 1024

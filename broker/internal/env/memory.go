@@ -4,14 +4,13 @@ package env
 //
 //   - PublishMemory, HotMemory and OutboundMemory: a twelfth each, and at most 256 MiB
 //   - InboundMemory: half a twelfth, as gnet's buffers grow by doubling, and at most 256 MiB; and its reserve
-//   - the budgets of package quota, which has conversations and all that clients of the other protocols keep
-//   - connections: an eighth
+//   - the budgets of package memory and the connections: seven twelfths together, and the connections at most a third
 //
 // The rest is for the program itself and for garbage. The garbage collector keeps the heap to five sixths of the limit, but what is
 // allocated while it runs comes on top.
 const (
 	bufferShare     = 12
-	connectionShare = 8
+	connectionShare = 3
 	// InboundReserveShare makes the reserve for producers a quarter of InboundMemory, in addition to it.
 	InboundReserveShare = 4
 
@@ -25,6 +24,8 @@ const (
 	connectionCost = 16 << 10
 	// tlsCost is about what TLS adds to that, after a client has sent a record of the largest size.
 	tlsCost = 24 << 10
+	// httpCost is what the goroutines and buffers of HTTP or gRPC add. tlsCost has room for that.
+	httpCost = 12 << 10
 	// partitionCost is twice what an idle replica costs with its goroutines, because the collector needs room too.
 	partitionCost = 128 << 10
 	// Costs of what a client opens on a connection. A request may be a goroutine.
@@ -42,6 +43,19 @@ const memoryShare = 0.75
 
 // MaxPartitions is how many partitions a node with these settings has memory for.
 func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
+
+func connectionBytes(c *Config) int64 {
+	if c.secure() {
+		return connectionCost + tlsCost
+	}
+	return connectionCost
+}
+
+// ConnectionMemory returns with how many bytes so many connections count, of which some speak HTTP or gRPC. Those
+// that only a higher MaxConnections allows do not count.
+func ConnectionMemory(c *Config, all, http int64) int64 {
+	return min(max(all*connectionBytes(c), all*connectionCost+http*httpCost), c.MemoryLimit/connectionShare)
+}
 
 // buffers is the sum of PublishMemory, HotMemory, OutboundMemory and InboundMemory. It is a float, as each may be near the largest int64.
 func (c *Config) buffers() float64 {

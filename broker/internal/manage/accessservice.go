@@ -7,7 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -87,7 +88,7 @@ func (a *accessService) by(ctx context.Context) []cluster.Option {
 	if !a.manager.guard.ByRules() {
 		return nil
 	}
-	return []cluster.Option{cluster.By(admin.Caller(ctx).Name)}
+	return []cluster.Option{cluster.By(calls.Caller(ctx).Name)}
 }
 
 // Explain implements adminv1.AccessServiceServer.

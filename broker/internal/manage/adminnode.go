@@ -5,28 +5,22 @@ import (
 	"path"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/outlook"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// adminConfig connects the admin API with the node.
-func (mg *Manager) adminConfig() admin.Config {
-	node := &adminNode{manager: mg, began: time.Now()}
-	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
-		Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: node,
-		Removals: mg.engine.Jobs().Removals, ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Outlook: mg.outlook, MayRead: mg.mayRead, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog,
-		Backups: &backupService{node: node}, SetAutopilot: mg.placer.SetAutopilot}
-}
 
 // confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.
 func (mg *Manager) confirmCatalog(ctx context.Context) error {
@@ -41,18 +35,41 @@ func (mg *Manager) confirmCatalog(ctx context.Context) error {
 
 // adminNode is the node as the admin API sees it (admin.Node).
 type adminNode struct {
+	calls.Inside
 	manager *Manager
 	began   time.Time
 }
 
-// Memory implements memory.Node.
-func (a *adminNode) Memory() *memory.Memory { return a.manager.Memory }
+func (a *adminNode) State() *cluster.State               { return a.manager.Catalog.State() }
+func (a *adminNode) Recoverer() (admin.Recoverer, error) { return a.manager.placer, nil }
+func (a *adminNode) Consumers() (admin.Consumers, error) { return a.manager.consumers, nil }
+func (a *adminNode) Eraser() (admin.Erasures, error)     { return a, nil }
+func (a *adminNode) Confirm(ctx context.Context) error   { return a.manager.confirmCatalog(ctx) }
+func (a *adminNode) Forecast() *adminv1.Forecast         { return a.manager.latestForecast() }
 
-func (a *adminNode) State() *cluster.State { return a.manager.Catalog.State() }
+func (a *adminNode) Cluster() (admin.Cluster, error) {
+	return adminCluster{a.manager.placer, a.manager}, nil
+}
+
+func (a *adminNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
+	return a.manager.Memory, &a.manager.Clients, &a.manager.Usage
+}
+
+func (a *adminNode) Outlook(ctx context.Context) (*outlook.Cluster, error) {
+	return a.manager.outlook(ctx), nil
+}
+
+func (a *adminNode) Removals(ctx context.Context, st *cluster.Stream) (uint64, error) {
+	return a.manager.engine.Jobs().Removals(ctx, st)
+}
+
+func (a *adminNode) SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (cluster.Mode, error) {
+	return a.manager.placer.SetAutopilot(ctx, mode, check)
+}
 
 // caller returns the engine as the client of a call.
 func (a *adminNode) caller(ctx context.Context) *engine.Caller {
-	return a.manager.engine.As(*admin.Caller(ctx)).Unaudited()
+	return a.manager.engine.As(*calls.Caller(ctx)).Unaudited()
 }
 
 // Replay implements admin.Node.
@@ -85,18 +102,18 @@ func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, opti
 	return a.caller(ctx).PurgeStream(ctx, id, check, options...)
 }
 
-// restore adds records from a backup to a partition.
-func (a *adminNode) restore(ctx context.Context, r api.Restore) (uint64, error) {
+// Restore adds records from a backup to a partition.
+func (a *adminNode) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	return a.caller(ctx).Restore(ctx, r)
 }
 
 // Erase implements admin.Erasures.
-func (a *adminNode) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
+func (a *adminNode) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
 	return a.caller(ctx).Erase(ctx, e)
 }
 
 // Erasures implements admin.Erasures.
-func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]api.Erasure, []uint32) {
+func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]admin.Erasure, []uint32) {
 	return a.manager.engine.Erasures(ctx, st)
 }
 
@@ -113,8 +130,8 @@ func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
 	return all
 }
 
-// archivedBytes returns what each partition of a stream has in the object store.
-func (a *adminNode) archivedBytes(st *cluster.Stream) []uint64 {
+// ArchivedBytes returns what each partition of a stream has in the object store.
+func (a *adminNode) ArchivedBytes(st *cluster.Stream) []uint64 {
 	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
 	defer cancel()
 	if st.Deleted != 0 { // its partitions do not run
@@ -147,11 +164,6 @@ func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 
 // DeleteGrace implements admin.Node.
 func (a *adminNode) DeleteGrace() time.Duration { return a.manager.Config().DeleteGrace }
-
-// Authorize implements admin.Node.
-func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, resource string) error {
-	return a.manager.guard.Authorize(new(access.Answers), id, action, resource)
-}
 
 // WireError implements admin.Node.
 func (a *adminNode) WireError(err error) *wire.Error { return a.manager.WireError(err) }

@@ -11,7 +11,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -21,24 +20,18 @@ func (mg *Manager) answerClients(_ context.Context, q roster.Query) (roster.Answ
 	return mg.Clients.Answer(mg.Identity.Node, &q, time.Now()), nil
 }
 
-// Usage is for quota.Of.
-func (a *adminNode) Usage() *quota.Book { return &a.manager.Usage }
-
-// Roster is for roster.Of.
-func (a *adminNode) Roster() *roster.Roster { return &a.manager.Clients }
-
 // SeesClients reports whether a caller may list the clients. It leaves no line in the audit log.
 func (a *adminNode) SeesClients(id *auth.Identity) bool {
 	return a.manager.guard.Decide(new(access.Answers), id, auth.DescribeClients, "", nil) == nil
 }
 
 // AskClients asks the nodes that a query concerns, and joins their answers. It serves ClientService.
-func (a *adminNode) AskClients(ctx context.Context, q *roster.Query) roster.Answer {
+func (a *adminNode) AskClients(ctx context.Context, q *roster.Query) (roster.Answer, error) {
 	mg := a.manager
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	servers := slices.DeleteFunc(mg.peers.Everyone(mg.Catalog.State()), func(s raft.ServerID) bool { return !q.Concerns(mg.NodeOf(s)) })
-	return joinClients(peer.AskAll[roster.Answer](ctx, mg.peers, servers, peer.AskClients, q), q.Limit)
+	return joinClients(peer.AskAll[roster.Answer](ctx, mg.peers, servers, peer.AskClients, q), q.Limit), nil
 }
 
 func joinClients(responses iter.Seq[peer.Response[roster.Answer]], limit int) (all roster.Answer) {

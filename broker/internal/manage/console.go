@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/console"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -22,7 +24,15 @@ import (
 )
 
 // consoleNode is the node as the console sees it (console.Node).
-type consoleNode struct{ manager *Manager }
+type consoleNode struct {
+	calls.Inside
+	manager *Manager
+}
+
+func (c consoleNode) Transit(conn net.Conn, authorization []string) *memory.Account {
+	name, _ := c.manager.gate.Claimed(&calls.Call{Conn: &calls.Conn{Conn: conn}, Authorization: authorization})
+	return c.manager.Memory.Transit.Open().For(name)
+}
 
 // Settings implements console.Node.
 func (c consoleNode) Settings() console.Settings {

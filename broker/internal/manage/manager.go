@@ -5,24 +5,29 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
-	"github.com/tidewire/tidewire/broker/internal/gateway"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -38,22 +43,24 @@ type Manager struct {
 	engine    *engine.Engine
 	port      *port.Port
 	server    *native.Server
-	gateways  *gateway.Gateways
+	loopback  *inside.Loopback
 	nats      *natsport.Port
 
+	gate     *calls.Gate
 	web      *web.Server
 	Admin    *admin.Server
+	LogAPI   *logapi.Service
 	pulses   pulses
 	serving  sync.WaitGroup // the goroutines of web and admin
 	foretold atomic.Pointer[adminv1.Forecast]
-	reported atomic.Pointer[capacity.Report] // from which foretold is made
-	judged   atomic.Pointer[judged]          // nil before the first examination
-	elected  atomic.Bool                     // after the start, all partitions have had the time to elect a leader
+	reported atomic.Pointer[outlook.Report] // from which foretold is made
+	judged   atomic.Pointer[judged]         // nil before the first examination
+	elected  atomic.Bool                    // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways, np *natsport.Port) *Manager {
-	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw, nats: np}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *natsport.Port) *Manager {
+	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})
@@ -65,8 +72,13 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 
 // StartHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
 func (mg *Manager) StartHTTP() {
-	mg.Admin = admin.New(mg.adminConfig())
-	mg.web = web.New(mg.webConfig())
+	node := &adminNode{manager: mg, began: time.Now()}
+	mg.gate = calls.NewGate(node, mg.Log.Named("admin"), mg.Metrics)
+	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
+	mg.LogAPI = logapi.NewInside(logNode{node}, rs)
+	mg.Admin = admin.NewInside(node, mg.gate, admin.Config{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
+		Backups: &backupService{node: node}, Log: mg.LogAPI, Settings: mg.Config().Settings})
+	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
 		mg.serving.Go(func() {
@@ -91,10 +103,10 @@ func (mg *Manager) Disconnect() {
 func (mg *Manager) StopHTTP(ctx context.Context) (err error) {
 	mg.port.CloseAdminPort()
 	if mg.web != nil {
-		mg.gateways.LogAPI.Drain()
+		mg.LogAPI.Drain()
 		mg.Admin.Stop(ctx)
 		err = mg.web.Stop(ctx) // the console calls LogAPI too
-		mg.gateways.LogAPI.Close()
+		mg.LogAPI.Close()
 		mg.serving.Wait()
 	}
 	return err

@@ -31,7 +31,7 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 }
 
 // webConfig is what the node serves over HTTP.
-func (mg *Manager) webConfig() web.Config {
+func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
 	cfg := mg.Config()
 	c := web.Config{
 		Version: struct {
@@ -43,8 +43,8 @@ func (mg *Manager) webConfig() web.Config {
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
-		Console: console.New(consoleNode{mg}, mg.Admin, mg.gateways.LogAPI),
-		API:     httpapi.New(mg.Env, mg.Admin),
+		Console: console.NewInside(consoleNode{manager: mg}, mg.Admin, mg.LogAPI),
+		API:     door,
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.jetStreamPage,
 	}
 	if mg.Certs != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
@@ -47,7 +47,7 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	if err := noToken(r.Who); err != nil {
 		return nil, err
 	}
-	m, caller := s.manager, admin.Caller(ctx)
+	m, caller := s.manager, calls.Caller(ctx)
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := !r.Own && m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
 	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}

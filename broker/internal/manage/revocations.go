@@ -8,7 +8,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -35,7 +36,7 @@ func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.Revoke
 		}
 	}
 	slices.Sort(down)
-	revoked, err := a.manager.Catalog.Revoke(ctx, asked, admin.Caller(ctx).Key, r.Force, down...)
+	revoked, err := a.manager.Catalog.Revoke(ctx, asked, calls.Caller(ctx).Key, r.Force, down...)
 	if err != nil {
 		return nil, err
 	}

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -34,7 +34,7 @@ func intercept(t *testing.T, n *node.Node, method string, request any, call func
 
 func search(t *testing.T, n *node.Node, q logapi.Search) (found *logapi.Found, err error) {
 	err = intercept(t, n, logv1.LogService_Consume_FullMethodName, &q, func(ctx context.Context) (err error) {
-		found, err = n.Gateways.LogAPI.Search(ctx, &q)
+		found, err = n.Manager.LogAPI.Search(ctx, &q)
 		return err
 	})
 	return found, err

@@ -6,16 +6,20 @@ package memory
 
 import (
 	"fmt"
-	"math"
 	"sync/atomic"
 )
 
-// Memory has the budgets of one node.
+// Memory has the budgets of one node. Few nodes use all of them at once, so together they are larger than the Total
+// that they share with the connections.
 type Memory struct {
 	State    Budget // what clients have open: conversations, subscriptions, consumers, calls
 	Transit  Budget // messages that the node passes on for clients of gRPC, NATS and the console
 	Prefetch Budget // records that the node has read ahead for gRPC and HTTP readers
 	Index    Budget // what the node knows of the subjects of streams, for clients of NATS
+
+	Total int64
+	// Connections returns how many bytes the connections need. The node sets it before it serves.
+	Connections func() int64
 }
 
 // leastTransit has room for a few messages of the largest size.
@@ -23,23 +27,27 @@ const leastTransit = 8 << 20
 
 // New returns the budgets of a node that may use limit bytes.
 func New(limit int64) *Memory {
-	return &Memory{
-		State:    Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 8},
-		Transit:  Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
-		Prefetch: Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
-		Index:    Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
+	m := &Memory{
+		Total:       limit / 12 * 7,
+		Connections: func() int64 { return 0 },
+		State:       Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 3},
+		Transit:     Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
+		Prefetch:    Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
+		Index:       Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
 	}
+	for _, b := range m.Budgets() {
+		b.of = m
+	}
+	return m
 }
 
-// Node is a node that has budgets.
-type Node interface{ Memory() *Memory }
-
-// Of returns the budgets of a node. If it is no Node, they have no limit.
-func Of(node any) *Memory {
-	if n, ok := node.(Node); ok {
-		return n.Memory()
+// Free is how much of Total is left.
+func (m *Memory) Free() int64 {
+	free := m.Total - m.Connections()
+	for _, b := range m.Budgets() {
+		free -= min(b.Used(), b.limit)
 	}
-	return New(math.MaxInt64)
+	return free
 }
 
 // Budgets returns all budgets.
@@ -47,6 +55,7 @@ func (m *Memory) Budgets() []*Budget { return []*Budget{&m.State, &m.Transit, &m
 
 // Budget is the memory for one purpose.
 type Budget struct {
+	of            *Memory // nil: it shares no total
 	name, purpose string
 	limit         int64
 	used          atomic.Int64
@@ -65,6 +74,15 @@ func (b *Budget) Largest() int64 { return b.limit / 4 * 3 }
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
+// Free is how many bytes are left, of the budget and of the total.
+func (b *Budget) Free() int64 {
+	free := b.limit - b.Used()
+	if b.of != nil {
+		free = min(free, b.of.Free())
+	}
+	return free
+}
+
 // Add counts bytes that cannot be refused. A negative number gives bytes back.
 func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
 
@@ -74,7 +92,7 @@ func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.limit) }
 func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
-		if used+bytes > most {
+		if b.limit-b.Free()+bytes > most {
 			return &FullError{Purpose: b.purpose, Limit: b.limit}
 		}
 		if b.used.CompareAndSwap(used, used+bytes) {

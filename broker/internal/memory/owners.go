@@ -74,7 +74,7 @@ func (a *Account) exceedsShareLocked(bytes int64, n need) bool {
 	} else if a.owner == "" {
 		return false
 	}
-	used := b.Used() + bytes
+	used := b.limit - b.Free() + bytes
 	if used <= b.Largest() {
 		return false
 	}

@@ -47,3 +47,17 @@ func TestRequestThatNeverFits(t *testing.T) {
 		t.Errorf("at a busy node: got %v, want a FullError", err)
 	}
 }
+
+func TestBudgetsShareTheTotal(t *testing.T) {
+	const connections = 256 << 20
+	m, sum := New(768<<20), int64(connections)
+	m.Connections = func() int64 { return connections }
+	for _, b := range m.Budgets() {
+		for b.Open().Take(64<<10) == nil {
+			sum += 64 << 10
+		}
+	}
+	if sum != 448<<20 {
+		t.Errorf("clients have got %d MiB, want 448", sum>>20)
+	}
+}

@@ -62,7 +62,8 @@ type Claim struct {
 	Compares    bool    `json:"compares,omitempty"` // the node knows compareMemories
 	Nonce       []byte  `json:"nonce"`
 
-	Client *auth.Identity `json:"client,omitempty"` // with ForClient: whose connection it is
+	Client       *auth.Identity `json:"client,omitempty"`        // with ForClient: whose connection it is
+	ChargesReads bool           `json:"charges_reads,omitempty"` // with ForClient: see port.Entrant
 }
 
 func (c *Claim) server() raft.ServerID {

@@ -1,6 +1,7 @@
 package port
 
 import (
+	"container/list"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -86,6 +87,8 @@ type Detached struct {
 	unwatch      func()        // ends the watch for the revocation of that certificate
 	adminAt      string        // where the admin API is served; empty: on this connection too
 	closed       atomic.Bool
+	all          *idleConns
+	idle         *list.Element // in all; nil: not idle
 }
 
 // Identity returns who the client is: the holder of its certificate, or an anonymous client.
@@ -111,6 +114,7 @@ func (d *Detached) Close() error {
 		d.count.Add(-1)
 		d.sameProtocol.Add(-1)
 		d.unwatch()
+		d.SetIdle(false)
 		if d.expiry != nil {
 			d.expiry.Stop()
 		}
@@ -122,7 +126,7 @@ func (d *Detached) Close() error {
 func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.Identity, speaks *atomic.Int64) *Detached {
 	pt.Connections.Add(1)
 	speaks.Add(1)
-	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks}
+	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
 	if pt.AdminPort != nil {
 		d.adminAt = pt.AdminAddr().String()

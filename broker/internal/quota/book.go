@@ -4,23 +4,20 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Book has the quotas and what the clients of one node use. The zero value is ready. Its methods are safe for concurrent use.
 type Book struct {
-	mu     sync.Mutex        // guards meters and Meter.open, and is held while tabs change
-	meters map[string]*Meter // by the name of the client
-	tabs   atomic.Pointer[[]*Tab]
-}
+	MaxConnections func() int // of the node; nil: no limit
 
-// Of returns the book of a node. If the node has none, it returns one without quotas.
-func Of(node any) *Book {
-	if n, ok := node.(interface{ Usage() *Book }); ok {
-		return n.Usage()
-	}
-	return new(Book)
+	mu     sync.Mutex        // guards meters, open and Meter.open, and is held while tabs change
+	meters map[string]*Meter // by the name of the client
+	open   auth.Amounts      // of all meters
+	tabs   atomic.Pointer[[]*Tab]
 }
 
 // Tabs returns a Tab for each quota, sorted by name. The caller must not change the slice.
@@ -63,6 +60,9 @@ func (b *Book) Meter(name string) *Meter {
 			b.meters = make(map[string]*Meter)
 		}
 		m = &Meter{book: b, name: name}
+		for f := range m.turns {
+			m.turns[f] = make(chan struct{}, 1)
+		}
 		b.meters[name] = m
 		b.bindLocked(m)
 	}
@@ -83,4 +83,16 @@ func (b *Book) openLocked(t *Tab, l auth.Limit) (count uint64) {
 		}
 	}
 	return count
+}
+
+var errCrowded = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "this node keeps its last connections for clients that have few: close some, or raise limits.max-connections"}
+
+// crowdedLocked reports whether a client with many connections has to leave the last ones to others.
+func (b *Book) crowdedLocked(m *Meter) bool {
+	if b.MaxConnections == nil {
+		return false
+	}
+	limit := uint64(b.MaxConnections())
+	return b.open[auth.Connections] >= limit-limit/16 && m.open[auth.Connections] > limit/64
 }

@@ -15,10 +15,11 @@ import (
 // Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use, and without a quota they take no lock
 // for a record.
 type Meter struct {
-	book *Book
-	name string
-	tabs atomic.Pointer[[]*Tab]
-	open auth.Amounts // connections and subscriptions, also without a quota: one may come later
+	book  *Book
+	name  string
+	turns [Read + 1]chan struct{} // see Await
+	tabs  atomic.Pointer[[]*Tab]
+	open  auth.Amounts // connections and subscriptions, also without a quota: one may come later
 }
 
 // Tabs returns the tabs of the client's quotas, sorted by name. The caller must not change the slice.
@@ -64,6 +65,14 @@ const longestDelay = 20 * time.Millisecond
 
 // Await waits until Delay is 0. It calls waiting, unless that is nil, before each pause.
 func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
+	if waiting == nil && m.Delay(f) > 0 { // thousands may wait, and only the first asks again
+		select {
+		case m.turns[f] <- struct{}{}:
+			defer func() { <-m.turns[f] }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 	for delay := m.Delay(f); delay > 0; delay = m.Delay(f) {
 		if waiting != nil {
 			waiting()
@@ -135,11 +144,16 @@ func (m *Meter) Open(l auth.Limit) (end func(), err error) {
 			}
 		}
 	}
+	if l == auth.Connections && b.crowdedLocked(m) {
+		return func() {}, errCrowded
+	}
 	m.open[l]++
+	b.open[l]++
 	return sync.OnceFunc(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		m.open[l]--
+		b.open[l]--
 	}), nil
 }
 

@@ -61,10 +61,12 @@ func (rs *Replicas) stopStream(st *cluster.Stream, remove bool) {
 			rs.Log.Error("a partition of a deleted stream did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
+	if !lives {
+		rs.Hooks.Listener.Deleted(st, remove)
+	}
 	if !remove || !rs.HasData(st) {
 		return
 	}
-	rs.Hooks.Listener.Purged(st.ID)
 	var left atomic.Bool
 	rs.parallel(len(st.Partitions), func(i int) {
 		if at := &st.Partitions[i]; !rs.Holds(at) && !rs.Leaves(at) {

@@ -137,7 +137,7 @@ func TestCutOffNodeSaysSo(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if healthy() || n.Manager.CheckCatalog() == nil || !n.Gateways.LogNode().Replicas().Draining {
+	if healthy() || n.Manager.CheckCatalog() == nil || !n.Manager.LogNode().Replicas().Draining {
 		t.Error("the node does not tell probes and balancers that it is cut off")
 	}
 	nats = ConnectNATS(t, n, "", nil)

@@ -33,8 +33,9 @@ type Listener interface {
 	Grown(st *cluster.Stream, looked map[uint64]State)
 	// Incomplete says that clients cannot read all partitions of a stream on this node.
 	Incomplete(st *cluster.Stream)
-	// Purged says that a stream cannot be undeleted.
-	Purged(stream uint64)
+	// Deleted says that a stream is deleted, whether or not this node has replicas of it.
+	// A purged one cannot be undeleted.
+	Deleted(st *cluster.Stream, purged bool)
 }
 
 // Waker wakes readers of one partition.

@@ -21,14 +21,6 @@ type Roster struct {
 	Refusals Refusals
 }
 
-// Of returns the roster of a node. If the node has none, it returns a new one.
-func Of(node any) *Roster {
-	if n, ok := node.(interface{ Roster() *Roster }); ok {
-		return n.Roster()
-	}
-	return new(Roster)
-}
-
 // Disconnected is the last error of a client that an operator disconnects.
 var Disconnected = &wire.Error{Code: wire.CodeDisconnected, Bits: wire.ErrorRetriable,
 	Message: "an operator has disconnected this client: connect again; records that have no answer yet may still be stored"}

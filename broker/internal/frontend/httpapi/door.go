@@ -1,11 +1,10 @@
-// Package httpapi is the HTTP door of a node (docs/guides/http.md). openapi.json describes its routes, and each route has a file.
+// Package httpapi is the HTTP front end of a node (docs/guides/http.md). openapi.json describes its routes, and each route has a file.
 //
-// The door only parses and encodes. Each request becomes calls of LogService, through admin.Server.HTTPConn. So identities, rights,
-// quotas, limits and the reasons of errors are those of gRPC. Before that, browsers.go refuses the requests that other sites cause.
+// It only parses and encodes. Package calls admits each request, and package records serves it, as they do for gRPC.
+// Before that, browsers.go refuses the requests that other sites cause.
 package httpapi
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -14,31 +13,25 @@ import (
 	"sync"
 	"unicode/utf8"
 
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Door serves the requests below /v1. Its methods are safe for concurrent use.
 type Door struct {
-	env      *env.Env
-	api      *admin.Server
-	services sync.Map // a service for each net.Conn that has made a request
-}
-
-// service is LogService, for the client of one connection. admin.Server.HTTPConn explains the methods.
-type service interface {
-	Call(ctx context.Context, method string, request proto.Message) (any, error)
-	Stream(ctx context.Context, method string, allowed func(context.Context) error, receive func() (proto.Message, error), send func(proto.Message) error) error
-	Status(error) error
-	Close()
+	env     *env.Env
+	gate    *calls.Gate
+	records *records.Service
+	conns   sync.Map // a *calls.Conn for each net.Conn that has made a request
 }
 
 // New returns the door of a node.
-func New(nodeEnv *env.Env, api *admin.Server) *Door { return &Door{env: nodeEnv, api: api} }
+func New(nodeEnv *env.Env, gate *calls.Gate, rs *records.Service) *Door {
+	return &Door{env: nodeEnv, gate: gate, records: rs}
+}
 
 // route is one method on one path.
 type route struct {
@@ -70,12 +63,12 @@ func (r *route) match(path string) (values []string, ok bool) {
 
 // Serve answers a request. c is the connection of r.
 func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
-	s, known := d.services.Load(c)
+	s, known := d.conns.Load(c)
 	if !known {
-		s = d.api.HTTPConn(c)
-		d.services.Store(c, s)
+		s = &calls.Conn{Conn: c, Door: roster.HTTP}
+		d.conns.Store(c, s)
 	}
-	x := &exchange{env: d.env, api: d.api, conn: c, log: s.(service), w: w, r: r, held: d.env.Memory.Transit.Open()}
+	x := &exchange{Door: d, conn: c, from: calls.Call{Conn: s.(*calls.Conn)}, w: w, r: r, held: d.env.Memory.Transit.Open()}
 	defer x.held.Close()
 	if err := x.serve(); err != nil {
 		x.fail(x.failureOf(err))
@@ -84,8 +77,8 @@ func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
 
 // Closed forgets a connection that has ended.
 func (d *Door) Closed(c net.Conn) {
-	if s, known := d.services.LoadAndDelete(c); known {
-		s.(service).Close()
+	if s, known := d.conns.LoadAndDelete(c); known {
+		s.(*calls.Conn).Ended()
 	}
 }
 
@@ -127,13 +120,14 @@ func (x *exchange) run(r *route, values []string) (err error) {
 	if x.query, err = parseQuery(x.r.URL.RawQuery, strings.Fields(r.parameters)); err != nil {
 		return err
 	}
-	header := metadata.MD{"authorization": x.r.Header.Values("Authorization"), "user-agent": x.r.Header.Values("User-Agent")}
+	x.from.Authorization, x.from.Agent = x.r.Header.Values("Authorization"), x.r.Header.Values("User-Agent")
 	if x.query.Has("access_token") {
-		if len(header["authorization"]) > 0 {
+		if len(x.from.Authorization) > 0 {
 			return malformed("the request has access_token and the header Authorization: give only one")
 		}
-		header.Set("authorization", "Bearer "+x.query.Get("access_token"))
+		x.from.Authorization = []string{"Bearer " + x.query.Get("access_token")}
 	}
-	x.ctx = metadata.NewIncomingContext(x.r.Context(), header)
+	name, _ := x.gate.Claimed(&x.from)
+	x.held.For(name)
 	return r.serve(x)
 }

@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -26,6 +25,8 @@ const (
 	lastWordTime = time.Second
 	// readyTime is how long a request waits at least for the positions at which it begins. With a longer keepalive it waits for that.
 	readyTime = 5 * time.Second
+	// idleBuffer is the largest buffer that a reader keeps between two responses.
+	idleBuffer = 2 << 10
 	// slowRetry is how many seconds an EventSource waits after a failure that is likely to come again.
 	slowRetry = 10
 )
@@ -52,18 +53,15 @@ func follow(x *exchange) error {
 		return err
 	}
 	e := &events{exchange: x, at: slices.Clone(first.Positions)}
-	ctx, cancel := context.WithCancelCause(x.ctx)
+	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
 	e.late = time.AfterFunc(max(first.PositionsInterval.AsDuration(), readyTime), func() { cancel(errNotReady) })
 	defer e.late.Stop()
-	err = x.log.Stream(ctx, logv1.LogService_ConsumeStream_FullMethodName, e.allowed, func() (request proto.Message, err error) {
-		if first == nil {
-			return nil, io.EOF
-		}
-		request, first = first, nil
-		return request, nil
-	}, e.send)
-	if e.broken || x.ctx.Err() != nil {
+	err = x.pass(ctx, logv1.LogService_ConsumeStream_FullMethodName, true, func(ctx context.Context) error {
+		e.allowed(ctx)
+		return x.records.Follow(ctx, records.Reader{First: first, Opened: func(string) error { return nil }, Send: e.send})
+	})
+	if e.broken || x.r.Context().Err() != nil {
 		return nil
 	}
 	f := x.failureOf(cmp.Or(context.Cause(ctx), err))
@@ -92,11 +90,10 @@ func followRequest(x *exchange) (r *logv1.ConsumeStreamRequest, err error) {
 }
 
 // allowed sees to it that a client that does not read keeps no call that has ended, nor a node that stops.
-func (e *events) allowed(call context.Context) error {
+func (e *events) allowed(call context.Context) {
 	e.call = call
 	e.w.Header().Set("Connection", "close") // the deadline must not meet a later request
 	context.AfterFunc(call, func() { _ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime)) })
-	return nil
 }
 
 // start sends the header, unless it is sent.
@@ -108,12 +105,11 @@ func (e *events) start() {
 	}
 }
 
-// send turns a response of ConsumeStream into events. A response with positions comes before the first record.
-func (e *events) send(answer proto.Message) error {
+// send turns a response into events. A response with positions comes before the first record.
+func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 	if err := e.barred(); err != nil { // the settings may have changed
 		return err
 	}
-	r := answer.(*logv1.ConsumeStreamResponse)
 	for _, record := range r.Records {
 		e.at.pass(record)
 		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
@@ -138,6 +134,9 @@ func (e *events) send(answer proto.Message) error {
 		if err := e.event(func(b []byte) []byte { return append(b, fields...) }); err != nil {
 			return err
 		}
+	}
+	if cap(e.buffer) > idleBuffer {
+		e.buffer = nil
 	}
 	return e.wrote(http.NewResponseController(e.w).Flush())
 }

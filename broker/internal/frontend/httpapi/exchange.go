@@ -13,10 +13,11 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -31,29 +32,67 @@ const writePiece = 256 << 10
 
 // exchange is one request with its answer.
 type exchange struct {
-	env  *env.Env
-	api  *admin.Server
+	*Door
 	conn net.Conn
-	log  service
+	from calls.Call // without a method
 	w    http.ResponseWriter
 	r    *http.Request
 	held *memory.Account // the body and the answer
 	sent int             // bytes of the answer
 
-	ctx   context.Context // for calls; has the client's token
-	path  []string        // the values of the names in the route's path
+	path  []string // the values of the names in the route's path
 	query query
 }
 
-// call calls a method of LogService that has no streams.
-func call[Answer proto.Message](x *exchange, method string, request proto.Message) (answer Answer, err error) {
-	got, err := x.log.Call(x.ctx, method, request)
-	if err != nil {
-		return answer, err
+// pass calls serve if the gate lets a call of method pass. Its error is a *failure.
+func (x *exchange) pass(ctx context.Context, method string, lasts bool, serve func(context.Context) error) error {
+	began, c := time.Now(), x.from
+	c.Method, c.Lasts = method, lasts
+	_, err := x.gate.Turn(&c)
+	if err == nil {
+		err = x.gate.Serve(ctx, &c, serve)
 	}
-	answer = got.(Answer)
-	x.held.Set(max(x.held.Held(), int64(proto.Size(answer)))) // the call has found room for it
-	return answer, nil
+	return x.finish(method, began, err)
+}
+
+// finish counts a call that has ended.
+func (x *exchange) finish(method string, began time.Time, err error) error {
+	code := codes.OK
+	if err != nil {
+		f := x.failureOf(err)
+		code, err = f.code, f
+	}
+	x.gate.Observe(method, x.conn, began, code)
+	return err
+}
+
+// change makes a call that stores a record.
+func change[R, A any](x *exchange, method string, do func(context.Context, R) (A, error), r R) (answer A, err error) {
+	err = x.pass(x.r.Context(), method, false, func(ctx context.Context) (err error) {
+		c := calls.Of(ctx)
+		c.Received(r)
+		if answer, err = do(ctx, r); err != nil {
+			return err
+		}
+		c.Served(r)
+		return c.Sends(ctx, answer)
+	})
+	return answer, err
+}
+
+// read makes a call that reads records. The client pays for the part of the answer that sent returns.
+func read[R, A proto.Message](x *exchange, method string, do func(context.Context, R) (A, error), r R, sent func(A) A) (answer A, err error) {
+	err = x.pass(x.r.Context(), method, false, func(ctx context.Context) (err error) {
+		if answer, err = do(ctx, r); err == nil {
+			err = x.held.Take(max(0, int64(proto.Size(answer))-x.held.Held()))
+		}
+		if err != nil {
+			return err
+		}
+		calls.Of(ctx).Served(r)
+		return calls.Of(ctx).Sends(ctx, sent(answer))
+	})
+	return answer, err
 }
 
 // body returns the body of the request, which may have so many bytes. What it reads counts as memory until the request ends.
@@ -81,7 +120,7 @@ type body struct {
 
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
-	if full := b.x.held.Take(2 * int64(n)); full != nil { // the bytes, and the records that are made of them
+	if full := b.x.held.TakeForRequest(2 * int64(n)); full != nil { // the bytes, and the records that are made of them
 		return 0, full
 	}
 	if b.arrived += n; b.arrived >= link.Piece && err == nil {
@@ -102,8 +141,10 @@ func (b *body) Read(p []byte) (int, error) {
 
 // value returns the body as the value of one record, for a call of method. It reads nothing from an unknown sender.
 func (x *exchange) value(method string) ([]byte, error) {
-	if err := x.api.Authenticate(x.ctx, x.conn, x.r.Header.Values("Authorization"), method); err != nil {
-		return nil, err
+	began, c := time.Now(), x.from
+	c.Method = method
+	if err := x.gate.Authenticate(x.r.Context(), c, true); err != nil {
+		return nil, x.finish(method, began, err)
 	}
 	from, err := x.body(wire.MaxBatch, "a record has room in 1 MiB, with its subject, key and headers")
 	if err != nil {

@@ -8,9 +8,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -27,20 +25,18 @@ type failure struct {
 	Lines      *fate   `json:"lines,omitempty"`
 
 	status     int
-	retryAfter int               // seconds; 0: it is no use to repeat the request
-	details    map[string]string // of the gRPC status
+	code       codes.Code // for the metrics
+	retryAfter int        // seconds; 0: it is no use to repeat the request
+	details    map[string]string
 }
 
 func (f *failure) Error() string { return f.Message }
-
-// GRPCStatus lets a failure that ends a call pass the interceptor unchanged.
-func (f *failure) GRPCStatus() *status.Status { return status.New(codes.InvalidArgument, f.Message) }
 
 func (f *failure) is(code wire.Code) bool { return f.Reason == code.String() }
 
 // refusal is an error of HTTP itself, which no other door has.
 func refusal(status int, code wire.Code, why string) *failure {
-	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status}
+	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status, code: codes.InvalidArgument}
 }
 
 func malformed(format string, args ...any) error {
@@ -48,37 +44,29 @@ func malformed(format string, args ...any) error {
 }
 
 // closerStatuses are for the reasons for which HTTP has a closer status than the one that belongs to their code of gRPC.
-var closerStatuses = map[string]int{
-	wire.CodeTooLarge.String():    http.StatusRequestEntityTooLarge,
-	wire.CodeKeyChanged.String():  http.StatusPreconditionFailed,
-	wire.CodeOffsetRange.String(): http.StatusRequestedRangeNotSatisfiable,
+var closerStatuses = map[wire.Code]int{
+	wire.CodeTooLarge:    http.StatusRequestEntityTooLarge,
+	wire.CodeKeyChanged:  http.StatusPreconditionFailed,
+	wire.CodeOffsetRange: http.StatusRequestedRangeNotSatisfiable,
 }
+
+var errLate = &wire.Error{Code: wire.CodeUnknownOutcome,
+	Message: "the request was not finished in time: a change that it asked for may still be made"}
 
 // failureOf converts an error. The reason, the id and the message are those that a client of gRPC gets.
 func (x *exchange) failureOf(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
-	s := status.Convert(x.log.Status(err))
-	f := &failure{Message: s.Message(), status: httprules.Status(s.Code())}
-	if s.Code() == codes.DeadlineExceeded || s.Code() == codes.Canceled { // gRPC gives them no reason
-		f = refusal(f.status, wire.CodeUnknownOutcome, "the request was not finished in time: a change that it asked for may still be made")
+	told := x.gate.Explain("HTTP", err)
+	we := cmp.Or(told.Wire, errLate)
+	f := refusal(cmp.Or(closerStatuses[we.Code], httprules.Status(told.Code)), we.Code, we.Message)
+	f.code, f.details = told.Code, told.Metadata
+	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable || f.code == codes.DeadlineExceeded {
+		f.retryAfter = max(1, int(math.Ceil(we.RetryAfter.Seconds())))
 	}
-	if s.Code() == codes.ResourceExhausted || s.Code() == codes.Unavailable || s.Code() == codes.DeadlineExceeded {
-		f.retryAfter = 1
-	}
-	for _, detail := range s.Details() {
-		switch d := detail.(type) {
-		case *errdetails.ErrorInfo:
-			f.Reason, f.ID, f.details = d.Reason, d.Metadata["id"], d.Metadata
-		case *errdetails.RetryInfo:
-			f.retryAfter = int(math.Ceil(d.RetryDelay.AsDuration().Seconds()))
-		}
-	}
-	f.status = cmp.Or(closerStatuses[f.Reason], f.status)
-	if f.is(wire.CodeOffsetRange) || f.is(wire.CodeDataLoss) {
-		next, _ := strconv.ParseUint(f.details["limit"], 10, 64) // absent: 0
-		f.NextOffset = &next
+	if f.code == codes.OutOfRange || f.code == codes.DataLoss {
+		f.NextOffset = &we.Value
 	}
 	return f
 }

@@ -52,9 +52,15 @@ func (c *conditions) check(e *logv1.Entry) (match, noneMatch bool) {
 		!slices.ContainsFunc(c.noneMatch, func(tag string) bool { return tag == "*" || strings.TrimPrefix(tag, "W/") == etag })
 }
 
-// entry returns the present value of the request's key, or nil.
-func (x *exchange) entry() (*logv1.Entry, error) {
-	got, err := call[*logv1.GetValueResponse](x, logv1.LogService_GetValue_FullMethodName, &logv1.GetValueRequest{Stream: x.path[0], Key: []byte(x.path[1])})
+// entry returns the present value of the request's key, or nil. sends says whether the client gets the value.
+func (x *exchange) entry(sends func(*logv1.Entry) bool) (*logv1.Entry, error) {
+	r := &logv1.GetValueRequest{Stream: x.path[0], Key: []byte(x.path[1])}
+	got, err := read(x, logv1.LogService_GetValue_FullMethodName, x.records.GetValue, r, func(got *logv1.GetValueResponse) *logv1.GetValueResponse {
+		if sends(got.Entry) {
+			return got
+		}
+		return nil
+	})
 	return got.GetEntry(), err
 }
 
@@ -64,7 +70,10 @@ func getKey(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	e, err := x.entry()
+	e, err := x.entry(func(e *logv1.Entry) bool {
+		match, noneMatch := c.check(e)
+		return match && noneMatch && x.r.Method == http.MethodGet
+	})
 	if err != nil {
 		return err
 	}
@@ -98,7 +107,7 @@ func (x *exchange) changeKey(change func(conditional bool, e *logv1.Entry) error
 		return change(false, nil)
 	}
 	for {
-		e, err := x.entry()
+		e, err := x.entry(func(*logv1.Entry) bool { return false })
 		if err != nil {
 			return err
 		}
@@ -126,7 +135,7 @@ func putKey(x *exchange) (err error) {
 		} else if conditional {
 			r.Condition = &logv1.PutValueRequest_Create{Create: true}
 		}
-		got, err := call[*logv1.PutValueResponse](x, logv1.LogService_PutValue_FullMethodName, r)
+		got, err := change(x, logv1.LogService_PutValue_FullMethodName, x.records.PutValue, r)
 		if err != nil {
 			return err
 		}
@@ -145,7 +154,7 @@ func deleteKey(x *exchange) error {
 		} else if conditional {
 			return nil // there is nothing to delete
 		}
-		_, err := call[*logv1.DeleteValueResponse](x, logv1.LogService_DeleteValue_FullMethodName, r)
+		_, err := change(x, logv1.LogService_DeleteValue_FullMethodName, x.records.DeleteValue, r)
 		return err
 	})
 	if err == nil {

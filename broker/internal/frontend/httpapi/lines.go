@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/internal/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -27,7 +29,7 @@ import (
 const (
 	// mostLinesBytes limits a body of JSON Lines. It has room for the longest line.
 	mostLinesBytes = 16 << 20
-	// chunkBytes is about how many bytes of records go into one request of ProduceStream.
+	// chunkBytes is about how many bytes of records are decoded at once.
 	chunkBytes = 64 << 10
 	// objectBytes is about what a record or a header needs besides its contents.
 	objectBytes = 192
@@ -35,18 +37,22 @@ const (
 	ackTime = 30 * time.Second
 )
 
-// line is a line of the body that has a record.
-type line struct {
-	number  int // from 1
-	message *logv1.Message
-	stored  bool
+// upload is the state of one request with JSON Lines (records.Publisher).
+type upload struct {
+	given *logv1.Message // what applies to all lines
+	trace []*logv1.Header
+	late  *time.Timer
+
+	chunks     [][]byte     // the records as encoded requests, which need less memory than decoded ones
+	lines      []line       // of the records
+	handed     atomic.Int64 // so many records have left Recv
+	duplicates int
 }
 
-// upload is the state of one request with JSON Lines.
-type upload struct {
-	lines      []line
-	handed     atomic.Int64 // so many of them have gone to LogService
-	duplicates int
+// line is a line of the body that has a record.
+type line struct {
+	number int32 // from 1
+	stored bool
 }
 
 // fate says which lines of a request that has failed are stored, and which may be. Each pair is a first and a last line.
@@ -61,29 +67,21 @@ func publishLines(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(x.ctx)
+	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
-	late := time.AfterFunc(bodyTime+ackTime, func() { cancel(context.DeadlineExceeded) })
-	defer late.Stop()
-	u := new(upload)
-	read := func(context.Context) error { // only for a client that the node has accepted
-		late.Stop() // the body has its own deadline
+	u := &upload{given: given, trace: x.trace(), late: time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) })}
+	defer u.late.Stop()
+	err = x.pass(ctx, logv1.LogService_ProduceStream_FullMethodName, true, func(ctx context.Context) error {
+		u.late.Stop() // the body has its own deadline
 		from, err := x.body(mostLinesBytes, "send the lines in several requests")
 		if err == nil {
-			u.lines, err = parseLines(from, given, x.trace(), x.held)
+			err = u.parse(from, x.held)
 		}
-		late.Reset(ackTime)
-		return err
-	}
-	err = x.log.Stream(ctx, logv1.LogService_ProduceStream_FullMethodName, read, u.next, func(answer proto.Message) error {
-		late.Reset(ackTime)
-		for _, a := range answer.(*logv1.ProduceStreamResponse).Acks {
-			u.lines[a.Message].stored = true
-			if a.Duplicate {
-				u.duplicates++
-			}
+		if err != nil {
+			return err
 		}
-		return nil
+		u.late.Reset(ackTime)
+		return x.records.Publish(ctx, u)
 	})
 	if err != nil {
 		return u.explain(x.failureOf(err))
@@ -95,40 +93,67 @@ func publishLines(x *exchange) error {
 	return nil
 }
 
-// parseLines reads records as `tidewire pub --from-json` does. given says what applies to all of them.
-func parseLines(from io.Reader, given *logv1.Message, trace []*logv1.Header, held *memory.Account) (lines []line, err error) {
-	in := bufio.NewReader(plaintext.NewUTF8Reader(from))
-	for number := 1; err == nil; number++ {
+var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: raftstate.MostIDs, Message: fmt.Sprintf(
+	"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+
+		"send the lines in several requests, each with its own id", prose.Count(raftstate.MostIDs))}
+
+// parse reads records as `tidewire pub --from-json` does. The body has counted their memory.
+func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
+	in, added := bufio.NewReader(plaintext.NewUTF8Reader(from)), objectBytes*(1+len(u.given.Headers)+len(u.trace))+len(u.given.Id)
+	var chunk []byte
+	for number, size := 1, 0; err == nil; number++ {
 		var text []byte
 		if text, err = in.ReadBytes('\n'); errors.Is(err, plaintext.ErrUTF16) { // from limits the length
-			return nil, malformed("the body cannot be read: %v", err)
+			return malformed("the body cannot be read: %v", err)
 		} else if err != nil && err != io.EOF {
-			return nil, err
+			return err
 		}
 		if len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
-		objects := bytes.Count(text, []byte("{")) + bytes.Count(text, []byte(",")) // at most
-		if err := held.Take(int64(objectBytes / 2 * objects)); err != nil {
-			return nil, err
+		if u.given.Id != "" && len(u.lines) == raftstate.MostIDs {
+			return errTooManyIDs
 		}
-		m, err := parseLine(text, number, given)
+		decoded := int64(objectBytes / 2 * elementsOf(text))
+		if err := held.TakeForRequest(decoded); err != nil {
+			return err
+		}
+		m, err := parseLine(text, number, u.given)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		m.Headers = withTrace(m.Headers, trace)
-		held.Add(-int64(objectBytes / 2 * objects))
-		if err := held.Take(int64(objectBytes*(1+len(m.Headers)) + len(m.Id))); err != nil {
-			return nil, err
+		if chunk, err = (proto.MarshalOptions{}).MarshalAppend(chunk, &logv1.ProduceStreamRequest{Messages: []*logv1.Message{m}}); err != nil {
+			return malformed("line %s: %v", prose.Count(number), err)
 		}
-		lines = append(lines, line{number: number, message: m})
+		held.Add(-decoded)
+		u.lines = append(u.lines, line{number: int32(number)})
+		if size += added + len(text); size >= chunkBytes {
+			u.chunks, chunk, size = append(u.chunks, bytes.Clone(chunk)), chunk[:0], 0
+		}
 	}
-	return lines, nil
+	u.chunks = append(u.chunks, chunk)
+	return nil
 }
 
+// elementsOf returns about how many values a line of JSON has.
+func elementsOf(text []byte) (count int) {
+	for i, quoted := 0, false; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case !quoted && (c == '{' || c == ','):
+			count++
+		}
+	}
+	return count
+}
+
+// parseLine returns a record without what given says.
 func parseLine(text []byte, number int, given *logv1.Message) (*logv1.Message, error) {
 	var m client.Message
-	if err := recordjson.Parse(text, &client.Message{Subject: given.Subject, Key: given.Key}, &m); err != nil {
+	if err := recordjson.Parse(text, &client.Message{Subject: given.Subject}, &m); err != nil {
 		f := refusal(http.StatusBadRequest, wire.CodeMalformed, fmt.Sprintf("line %s %v", prose.Count(number), err))
 		switch f.Line = number; {
 		case number == 1 && bytes.Contains(text, []byte("}{")):
@@ -138,9 +163,9 @@ func parseLine(text []byte, number int, given *logv1.Message) (*logv1.Message, e
 		}
 		return nil, f
 	}
-	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value, Ttl: given.Ttl, Delay: given.Delay}
-	if given.Id != "" {
-		out.Id = given.Id + "-" + strconv.Itoa(number)
+	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value}
+	if given.Subject != "" {
+		out.Subject = ""
 	}
 	if !m.Time.IsZero() {
 		out.Time = timestamppb.New(m.Time)
@@ -148,30 +173,48 @@ func parseLine(text []byte, number int, given *logv1.Message) (*logv1.Message, e
 	for _, h := range m.Headers {
 		out.Headers = append(out.Headers, &logv1.Header{Name: h.Name, Value: h.Value})
 	}
-	out.Headers = append(out.Headers, given.Headers...)
 	return out, nil
 }
 
-// next returns the next request for ProduceStream, or io.EOF.
-func (u *upload) next() (proto.Message, error) {
-	r := new(logv1.ProduceStreamRequest)
-	for i, size := int(u.handed.Load()), 0; i < len(u.lines) && size < chunkBytes; i++ {
-		r.Messages = append(r.Messages, u.lines[i].message)
-		size += objectBytes + proto.Size(u.lines[i].message)
-	}
-	if len(r.Messages) == 0 {
+// Recv implements records.Publisher.
+func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
+	if len(u.chunks) == 0 {
 		return nil, io.EOF
 	}
-	u.handed.Add(int64(len(r.Messages)))
+	r, given := new(logv1.ProduceStreamRequest), u.given
+	if err := proto.Unmarshal(u.chunks[0], r); err != nil {
+		return nil, err
+	}
+	u.chunks[0], u.chunks = nil, u.chunks[1:]
+	for _, m := range r.Messages {
+		m.Subject, m.Ttl, m.Delay = cmp.Or(given.Subject, m.Subject), given.Ttl, given.Delay
+		if m.Headers = withTrace(append(m.Headers, given.Headers...), u.trace); len(given.Key) > 0 {
+			m.Key = given.Key
+		}
+		if i := u.handed.Add(1) - 1; given.Id != "" {
+			m.Id = given.Id + "-" + strconv.Itoa(int(u.lines[i].number))
+		}
+	}
 	return r, nil
+}
+
+// Send implements records.Publisher.
+func (u *upload) Send(r *logv1.ProduceStreamResponse) error {
+	u.late.Reset(ackTime)
+	for _, a := range r.Acks {
+		if u.lines[a.Message].stored = true; a.Duplicate {
+			u.duplicates++
+		}
+	}
+	return nil
 }
 
 // explain adds to a failure what has become of the lines. The call has ended.
 func (u *upload) explain(f *failure) *failure {
 	failed, err := strconv.Atoi(f.details["message"])
-	answered := err == nil && !f.is(wire.CodeUnknownOutcome) // a record was refused, and ProduceStream has waited for all others
+	answered := err == nil && !f.is(wire.CodeUnknownOutcome) // a record was refused, and Publish has waited for all others
 	if err == nil {
-		f.Line = u.lines[failed].number
+		f.Line = int(u.lines[failed].number)
 		f.Message = fmt.Sprintf("line %s: %s", prose.Count(f.Line), f.Message)
 	}
 	f.Lines = &fate{Stored: [][2]int{}, Unknown: [][2]int{}}
@@ -185,11 +228,11 @@ func (u *upload) explain(f *failure) *failure {
 	}
 	for i := range u.handed.Load() {
 		if l := &u.lines[i]; l.stored {
-			add(&f.Lines.Stored, l.number)
+			add(&f.Lines.Stored, int(l.number))
 		} else if !answered {
-			add(&f.Lines.Unknown, l.number)
+			add(&f.Lines.Unknown, int(l.number))
 		}
-		before = u.lines[i].number
+		before = int(u.lines[i].number)
 	}
 	return f
 }

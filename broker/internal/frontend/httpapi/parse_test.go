@@ -3,8 +3,11 @@ package httpapi
 import (
 	"bytes"
 	"errors"
+	"io"
+	"math"
 	"net/http"
 	"reflect"
+	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -65,11 +68,19 @@ func FuzzLines(f *testing.F) {
 	f.Add([]byte("\xef\xbb\xbf{\"subject\":\"a\",\"value\":\"v\",\"headers\":[{\"name\":\"n\"}]}\r\n\r\n"))
 	f.Add([]byte("\xff\xfe{\x00"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		lines, _ := parseLines(bytes.NewReader(body), new(logv1.Message), nil, memory.Of(nil).Transit.Open())
-		for i, l := range lines {
-			if _, err := proto.Marshal(l.message); err != nil || i > 0 && l.number <= lines[i-1].number {
-				t.Errorf("line %d is %v: %v", l.number, l.message, err)
+		u := &upload{given: &logv1.Message{Id: "id"}}
+		if u.parse(bytes.NewReader(body), memory.New(math.MaxInt64).Transit.Open()) != nil {
+			return
+		}
+		ids := make(map[string]bool)
+		r, err := u.Recv()
+		for ; err == nil; r, err = u.Recv() {
+			for _, m := range r.Messages {
+				ids[m.Id] = true
 			}
+		}
+		if err != io.EOF || len(ids) != len(u.lines) || !slices.IsSortedFunc(u.lines, func(a, b line) int { return int(a.number - b.number) }) {
+			t.Errorf("the lines %v have the ids %v: %v", u.lines, ids, err)
 		}
 	})
 }

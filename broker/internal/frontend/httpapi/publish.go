@@ -31,7 +31,7 @@ func publish(x *exchange) error {
 	if m.Value, err = x.value(logv1.LogService_Produce_FullMethodName); err != nil {
 		return err
 	}
-	got, err := call[*logv1.ProduceResponse](x, logv1.LogService_Produce_FullMethodName, &logv1.ProduceRequest{Message: m})
+	got, err := change(x, logv1.LogService_Produce_FullMethodName, x.records.Produce, &logv1.ProduceRequest{Message: m})
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -23,8 +23,8 @@ func readRange(x *exchange) error {
 	request := &logv1.ConsumeRequest{Stream: x.path[0], Partition: uint32(partition), Start: q.start(), MaxWait: q.duration("wait"),
 		Linearizable: q.flag("linearizable"), StreamId: q.number("stream_id", 0)}
 	to, limit := q.number("to", math.MaxUint64), q.number("limit", math.MaxUint64)
-	if request.MaxWait.AsDuration() > logapi.LongestWait {
-		q.refuse("wait", "must be at most "+logapi.LongestWait.String())
+	if request.MaxWait.AsDuration() > records.LongestWait {
+		q.refuse("wait", "must be at most "+records.LongestWait.String())
 	}
 	if limit == 0 {
 		q.refuse("limit", "must be at least 1")
@@ -35,18 +35,20 @@ func readRange(x *exchange) error {
 	if q.err != nil {
 		return q.err
 	}
-	got, err := call[*logv1.ConsumeResponse](x, logv1.LogService_Consume_FullMethodName, request)
+	got, err := read(x, logv1.LogService_Consume_FullMethodName, x.records.Consume, request, func(got *logv1.ConsumeResponse) *logv1.ConsumeResponse {
+		for i, r := range got.Records {
+			if r.Offset >= to || uint64(i) == limit {
+				got.Records, got.NextOffset = got.Records[:i], r.Offset
+				break
+			}
+		}
+		return got
+	})
 	if err != nil {
 		return err
 	}
-	records, next := got.Records, got.NextOffset
+	next := got.NextOffset
 	q.Set("stream_id", fmt.Sprint(got.StreamId))
-	for i, r := range records {
-		if r.Offset >= to || uint64(i) == limit {
-			records, next = records[:i], r.Offset
-			break
-		}
-	}
 	h := x.w.Header()
 	h.Set("Tidewire-Next-Offset", fmt.Sprint(next))
 	h.Set("Tidewire-High-Watermark", fmt.Sprint(got.HighWatermark))
@@ -56,7 +58,7 @@ func readRange(x *exchange) error {
 	}
 	x.begin(http.StatusOK, "application/x-ndjson")
 	var line []byte
-	for _, r := range records {
+	for _, r := range got.Records {
 		line = appendRecord(line[:0], r)
 		if x.send(line) != nil {
 			break // the client has gone, and gets no end of the body

@@ -218,7 +218,7 @@ func (s *session) mayRead() bool {
 	if all <= littleAhead {
 		most += most / 2 // clients that read go on while the node waits for those that do not
 	}
-	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most && s.meter.Delay(quota.Read) == 0
+	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most && s.reads.Delay(quota.Read) == 0
 }
 
 // ahead is how many unsent bytes stop the client's cursors.

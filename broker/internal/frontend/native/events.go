@@ -78,8 +78,17 @@ func (e loopListener) Incomplete(st *cluster.Stream) {
 	e.server.eachSession(func(s *session) { s.announceIncomplete(st) })
 }
 
-func (e loopListener) Purged(stream uint64) {
-	e.server.eachSession(func(s *session) { s.purged(stream) })
+// Deleted tells the clients that publish to the stream, so that they close their producers. The gateways learn of
+// each purge: they live long, and would remember each stream.
+func (e loopListener) Deleted(st *cluster.Stream, purged bool) {
+	e.server.eachSession(func(s *session) {
+		if purged {
+			s.purged(st.ID)
+		}
+		if s.state == stateReady && s.knowsReplicas() && (purged && s.gateway || s.publishesTo(st.ID)) {
+			s.topology(0, e.server.Catalog.State(), []*cluster.Stream{st})
+		}
+	})
 }
 
 // eachSession has the loops call f for all sessions, and does not wait for that.

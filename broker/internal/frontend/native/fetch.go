@@ -48,7 +48,7 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	p.Traffic.Read()
 	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
-	case (q.Latest > 0 || q.Newest) && s.meter.Delay(quota.Read) > 0: // these have no cursor that could wait
+	case (q.Latest > 0 || q.Newest) && s.reads.Delay(quota.Read) > 0: // these have no cursor that could wait
 		return s.fetchLater(corr, *q)
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)

@@ -16,10 +16,12 @@ import (
 // gnet reads whatever a client sends, and the client's pings and acks must not wait. So a batch that is above the rate waits in a queue of the
 // session. If too much waits, the node refuses batches, and the client sends them again after the others have their answers.
 type metering struct {
-	meter      *quota.Meter // nil for the gateway of NATS, which charges its clients itself
-	disconnect func()       // ends the count of the connection; nil for a gateway
-	slowed     []slowed     // oldest first
-	told       wire.Rates   // in the last RATES
+	meter        *quota.Meter // nil for the gateway of NATS, which charges its clients itself
+	reads        *quota.Meter // meter, or nil if a gateway charges the reads
+	disconnect   func()       // ends the count of the connection; nil for a gateway
+	chargesReads bool         // see port.Entrant
+	slowed       []slowed     // oldest first
+	told         wire.Rates   // in the last RATES
 }
 
 // slowed is a PUBLISH that waits for the rate of a quota.
@@ -76,7 +78,7 @@ func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
 
 // roomToWait counts a batch that waits, in the client's quotas and in the node's memory, until the caller calls left. left is nil if there is no room.
 func (s *session) roomToWait(size int64) (left func()) {
-	memory := s.server.Memory.Transit.Open()
+	memory := s.server.Memory.Transit.Open().For(s.identity.Name)
 	if !memory.TakeSpare(size) {
 		return nil
 	}
@@ -131,13 +133,13 @@ func (s *session) serveSlowed() {
 func (s *session) countRead(records, bytes int) {
 	s.client.Read(records, bytes)
 	if records > 0 {
-		s.meter.Charge(quota.Read, records, bytes)
+		s.reads.Charge(quota.Read, records, bytes)
 	}
 }
 
 // fetchLater serves a FETCH when the client is below its rates again.
 func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
-	return s.later(corr, func(ctx context.Context) error { return s.meter.Await(ctx, quota.Read, nil) }, func() {
+	return s.later(corr, func(ctx context.Context) error { return s.reads.Await(ctx, quota.Read, nil) }, func() {
 		if err := s.fetch(corr, &q); err != nil {
 			s.refuseRequest(corr, err)
 		}

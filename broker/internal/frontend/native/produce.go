@@ -1,6 +1,7 @@
 package native
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -113,6 +114,9 @@ func (p *producer) refuse(sequence uint64, err error) {
 	we := *p.session.wireError(err)
 	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
 		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
+	}
+	if one, ok := errors.AsType[*engine.RecordError](err); ok && we.Code == wire.CodeDenied {
+		we.Value = uint64(one.Index + 1)
 	}
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence

@@ -47,7 +47,7 @@ func (c *cursor) build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, er
 	}
 	out, end, err := c.assemble(dst, chunk, high, piece)
 	if err == nil && piece == 0 && end == c.frameEnd && end > c.next { // a frame that is large for the client's rate would block its whole team for long
-		if part := c.session.meter.Part(int(c.records), len(out)-len(dst)); part < 1 {
+		if part := c.session.reads.Part(int(c.records), len(out)-len(dst)); part < 1 {
 			end = min(end, c.batchEnd(chunk, c.next+uint64(part*float64(end-c.next))))
 		}
 	}
@@ -77,7 +77,7 @@ func (c *cursor) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
 
 // piece returns how many records of the next batch the client gets at once, and the end of that batch. most is 0 if it gets the whole batch.
 func (c *cursor) piece(chunk replica.Chunk) (most int, end uint64) {
-	if s := c.session; c.whole || !s.knowsRates() || s.meter.Rates(quota.Read) == (wire.Rates{}) {
+	if s := c.session; c.whole || !s.knowsRates() || s.reads.Rates(quota.Read) == (wire.Rates{}) {
 		return 0, 0
 	}
 	for b, end := range c.ahead(chunk) {
@@ -85,7 +85,7 @@ func (c *cursor) piece(chunk replica.Chunk) (most int, end uint64) {
 		if b.Compressed() {
 			bytes = 0 // pieces are not compressed, so they would cost more
 		}
-		if part := c.session.meter.Part(int(b.Count), bytes); part < 1 && b.Count > 1 {
+		if part := c.session.reads.Part(int(b.Count), bytes); part < 1 && b.Count > 1 {
 			return max(1, int(part*float64(b.Count))), end
 		}
 		break

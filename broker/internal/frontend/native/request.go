@@ -36,7 +36,7 @@ func (s *session) request(f wire.Frame) error {
 		return err // before anything else: another answer would seem to belong to the open conversation
 	}
 	s.costly = true
-	if s.asked++; s.asked > s.server.Config().MaxRequests {
+	if s.asked++; (s.asked-1)/s.clients() >= s.server.Config().MaxRequests {
 		s.refuseRequest(f.Corr, errTooManyRequests)
 		return nil
 	}
@@ -121,7 +121,7 @@ func (s *session) refuseRequest(corr uint32, err error) {
 
 // begin registers a request, unless too many are pending.
 func (s *session) begin(corr uint32) (*request, error) {
-	if s.requests >= s.server.Config().MaxRequests {
+	if s.requests/s.clients() >= s.server.Config().MaxRequests {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond, Value: uint64(s.server.Config().MaxRequests),
 			Message: fmt.Sprintf("%d requests of this connection are waiting, limit %d: wait for answers", s.requests, s.server.Config().MaxRequests)}
 	}

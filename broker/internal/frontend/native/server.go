@@ -95,7 +95,7 @@ func (s *handler) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 		if e.TLS != nil {
 			sess.secure(e)
 		} else if e.Gateway {
-			sess.identity, sess.gateway = e.Identity, true
+			sess.identity, sess.gateway, sess.chargesReads = e.Identity, true, e.ChargesReads
 			sess.log = s.server.Log.WithLazy(zap.Stringer("client", &sess.identity))
 		}
 	})
@@ -126,6 +126,9 @@ func (s *handler) OnClose(c gnet.Conn, err error) gnet.Action {
 	}
 	return gnet.None
 }
+
+// GatewayReaders is how many readers share the connection of a gateway.
+const GatewayReaders = 128
 
 // NATSClientName is the name of the native clients that publish for clients of NATS.
 const NATSClientName = "NATS"

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -69,9 +70,9 @@ type session struct {
 	welcomed   bool // counted as a session
 
 	conversations map[uint32]conversation
-	requests      int   // conversations that are requests
-	stateBytes    int64 // counted in Env.Memory for this session
-	describing    bool  // a long TOPOLOGY is being made for this client
+	requests      int             // conversations that are requests
+	memory        *memory.Account // the conversations
+	describing    bool            // a long TOPOLOGY is being made for this client
 
 	last     *producer // the producer of the last PUBLISH, found without the map
 	lastCorr uint32
@@ -88,7 +89,7 @@ type session struct {
 func newSession(l *Loop, c gnet.Conn) *session {
 	now := time.Now()
 	s := &session{server: l.server, loop: l, conn: c, whileStopping: l.server.Draining.Load(), since: now, heard: now, frameLimit: wire.DefaultFrameLimit}
-	s.need = 1
+	s.need, s.memory = 1, l.server.Memory.State.Open()
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok { // nil after the connection closes, so it is stored here
 		s.identity.Remote = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 	}
@@ -213,6 +214,10 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	if s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" "); !s.forNATS {
 		s.meter = s.caller.Meter()
 	}
+	if !s.chargesReads {
+		s.reads = s.meter
+	}
+	s.memory.For(s.identity.Name)
 	if !s.gateway {
 		if s.disconnect, err = s.meter.Open(auth.Connections); err != nil {
 			return err
@@ -226,7 +231,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
 		FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
-		InFlightBytes: uint64(srv.Config().InFlightBytes), CreditLimit: uint64(srv.Config().Credit), Idle: srv.Config().IdleTimeout,
+		InFlightBytes: uint64(srv.Config().InFlightBytes), CreditLimit: uint64(min(srv.Config().Credit, 1<<52) * int64(s.clients())), Idle: srv.Config().IdleTimeout,
 		Server: "tidewire/" + srv.Built,
 	}
 	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
@@ -248,6 +253,14 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		s.sendAway(stallDrain, stallReason)
 	}
 	return nil
+}
+
+// clients is for how many clients the connection has the limits of requests, cursors and credit.
+func (s *session) clients() int {
+	if s.gateway {
+		return GatewayReaders
+	}
+	return 1
 }
 
 // knowsReplicas reports whether the client can read partitions from other nodes if this node has no replica of them.
@@ -425,7 +438,7 @@ func (s *session) converse(corr uint32, c conversation) error {
 		return &wire.Error{Code: wire.CodeLimit, Bits: wire.ErrorEndsCorr, Value: uint64(s.server.Config().MaxConversations),
 			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations), s.server.Config().MaxConversations)}
 	}
-	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && state.Take(0) != nil {
+	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && !s.memory.HasRoom() {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(state.Limit()),
 			Message: "this node has as many conversations open as its memory allows: end some, or try again later"}
 	}
@@ -533,8 +546,7 @@ func (s *session) contain() {
 // countState brings the node's count of the memory of conversations up to date with this session's.
 func (s *session) countState() {
 	now := int64(len(s.conversations)*env.ConversationCost + s.cursors*env.CursorCost + s.remembered*env.RememberedCost + s.requests*env.RequestCost)
-	s.server.Memory.State.Add(now - s.stateBytes)
-	s.stateBytes = now
+	s.memory.Set(now)
 }
 
 // promise is what WELCOME told a client about its limits. A reload does not lower them.

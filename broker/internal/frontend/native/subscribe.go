@@ -245,7 +245,7 @@ func errIncomplete(st *cluster.Stream) error {
 // roomForCursors returns an error if the connection would read more partitions than it may.
 func (s *session) roomForCursors(filter string, more int) error {
 	limit := s.server.Config().MaxCursors
-	if s.cursors+more <= limit {
+	if more <= limit && (s.cursors+more-1)/s.clients() < limit {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(

@@ -129,7 +129,7 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 	case !long && !s.server.Clustered:
 		s.topology(corr, state, matching())
 		return nil
-	case long && s.describing:
+	case long && s.describing && !s.gateway:
 		return errDescribing
 	}
 	s.describing = s.describing || long

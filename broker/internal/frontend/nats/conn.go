@@ -324,8 +324,9 @@ func (c *conn) end() {
 	for range cap(c.calls) { // requests that still run may use the publisher
 		c.calls <- struct{}{}
 	}
-	if c.release != nil {
-		c.release()
+	if c.publishes != nil {
+		c.awaitStored(lastAnswers)
+		c.publishes.Release()
 	}
 }
 

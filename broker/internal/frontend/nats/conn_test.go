@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -38,6 +39,8 @@ type fakeNode struct {
 	number   uint64 // in cluster
 	may      func(action auth.Action, subjects []string) error
 }
+
+func (n *fakeNode) Publishers() *inside.Pool { return new(inside.Pool) }
 
 func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
 	return memory.New(cmp.Or(n.memory, 1<<30)), new(roster.Roster), new(quota.Book)

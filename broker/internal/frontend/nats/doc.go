@@ -14,7 +14,6 @@
 //	monitor     the page /jsz
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client
-//	publishers  the native clients that publish for NATS clients
 //
 // Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no
 // goroutine of Raft ever waits for this package.

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -55,8 +55,8 @@ type Node interface {
 	Route(ctx context.Context, node uint64) (net.Conn, error)
 	// Dial connects to another node as this client (Server.ServeInside).
 	Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error)
-	// Connect returns a client of the cluster with this identity. The caller closes it.
-	Connect(ctx context.Context, id auth.Identity) (*client.Client, error)
+	// Publishers returns a new pool of clients of the cluster. The server closes it.
+	Publishers() *inside.Pool
 	// WireError returns how native clients learn of an error.
 	WireError(err error) *wire.Error
 

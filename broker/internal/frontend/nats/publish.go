@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -24,11 +25,13 @@ import (
 
 // publishing is what a connection has for its messages to streams.
 type publishing struct {
-	naming    sync.Mutex     // guards publishes and release
-	publishes *client.Client // nil: nobody has needed it
-	release   func()         // releases publishes
+	naming    sync.Mutex     // guards publishes
+	publishes *inside.Client // nil: nobody has needed it
 	batches   batches.Collector
 }
+
+// lastAnswers is how long a connection that has ended keeps its native client for messages that are not stored yet.
+const lastAnswers = 5 * time.Second
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {
@@ -367,11 +370,11 @@ func (c *conn) publisher() (*client.Client, error) {
 	if c.publishes == nil {
 		ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
 		defer cancel()
-		p, release, err := c.server.publishers.Acquire(ctx, c.identity)
+		p, err := c.server.publishers.Acquire(ctx, c.identity, inside.Requests)
 		if err != nil {
 			return nil, err
 		}
-		c.publishes, c.release = p, release
+		c.publishes = p
 	}
-	return c.publishes, nil
+	return c.publishes.Client, nil
 }

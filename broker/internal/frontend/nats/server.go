@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/publishers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -48,7 +48,7 @@ type Server struct {
 
 	mesh       mesh
 	tails      tails
-	publishers publishers.Pool
+	publishers *inside.Pool
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -65,7 +65,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.memory, s.roster, s.usage = node.Shared()
 	s.consumers = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
-	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive
+	s.publishers = node.Publishers()
 	s.mesh.init(s)
 	s.self = discovery.Of(node)
 	s.quiet, s.hush = context.WithCancel(context.Background())
@@ -267,6 +267,7 @@ func (s *Server) watch() {
 
 // Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
 func (s *Server) Close(ctx context.Context) {
+	defer s.publishers.Close()
 	s.mu.Lock()
 	s.ended = true
 	streams := slices.Collect(maps.Values(s.streams))

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -22,7 +23,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sys"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -115,9 +115,11 @@ func (p *natsPort) run(l sys.Listener) {
 			continue
 		}
 		np.port.Counts().Accepted.Add(1)
-		limit := int64(np.Config().MaxConnections)
-		if np.Connections.Add(1) > limit || !sys.FilesFor(c) || !p.done.Go(func() { p.serve(c) }) {
-			np.Connections.Add(-1)
+		admitted := sys.FilesFor(c) && np.port.Admit(0)
+		if !admitted || !p.done.Go(func() { p.serve(c) }) {
+			if admitted {
+				np.Connections.Add(-1)
+			}
 			_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 			_, _ = c.Write([]byte("-ERR 'Maximum Connections Exceeded'\r\n"))
 			_ = c.Close()
@@ -264,11 +266,8 @@ func (a natsNode) Rights(id auth.Identity) nats.Rights {
 // Catalog implements nats.Node.
 func (a natsNode) Catalog() *cluster.State { return a.np.Catalog.State() }
 
-// Connect implements nats.Node.
-func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	return client.Connect(ctx, a.np.Address, client.WithDialer(a.np.dialAs(id)), client.WithName(native.NATSClientName),
-		client.WithCloseTimeout(0), client.WithLocalReads())
-}
+// Publishers implements nats.Node.
+func (a natsNode) Publishers() *inside.Pool { return a.np.loopback.NewPool(native.NATSClientName) }
 
 // WireError implements nats.Node.
 func (a natsNode) WireError(err error) *wire.Error { return a.np.WireError(err) }

@@ -33,7 +33,7 @@ type world struct {
 }
 
 func newWorld(t failer, limit int64) *world {
-	w, ids := &world{t: t, now: time.Unix(1e9, 0), budget: &memory.New(8 * limit).State}, 0
+	w, ids := &world{t: t, now: time.Unix(1e9, 0), budget: &memory.New(3 * limit).State}, 0
 	w.Coordinator = New(w.budget, func() string { ids++; return fmt.Sprint(ids) })
 	return w
 }

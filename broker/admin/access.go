@@ -1,0 +1,209 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// access is the permission that each method needs. A method that is missing here is refused; a test finds it before.
+var access = map[string]auth.Action{
+	"/tidewire.admin.v1.StreamService/CreateStream":   auth.CreateStream,
+	"/tidewire.admin.v1.StreamService/GetStream":      auth.Describe,
+	"/tidewire.admin.v1.StreamService/ListStreams":    auth.Describe,
+	"/tidewire.admin.v1.StreamService/UpdateStream":   auth.UpdateStream,
+	"/tidewire.admin.v1.StreamService/DeleteStream":   auth.DeleteStream,
+	"/tidewire.admin.v1.StreamService/UndeleteStream": auth.CreateStream,
+	"/tidewire.admin.v1.StreamService/PurgeStream":    auth.DeleteStream,
+
+	"/tidewire.admin.v1.StreamService/EraseRecords": auth.EraseRecords,
+	"/tidewire.admin.v1.StreamService/ListErasures": auth.Describe,
+
+	"/tidewire.admin.v1.StreamService/RestoreRecords": auth.CreateStream,
+
+	"/tidewire.admin.v1.BackupService/SavePartition":   auth.Describe,     // without the consumers that the caller may not see
+	"/tidewire.admin.v1.BackupService/RestoreConsumer": auth.CreateStream, // and the permissions that the consumer needs
+	"/tidewire.admin.v1.BackupService/AddCopy":         auth.Describe,     // and the permission to read
+	"/tidewire.admin.v1.BackupService/ListCopies":      auth.Describe,     // and the permission to erase
+	"/tidewire.admin.v1.BackupService/ForgetCopy":      auth.EraseRecords,
+
+	// The methods also ask for the right to read what the consumer reads.
+	"/tidewire.admin.v1.ConsumerService/ListConsumers":        auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/GetConsumer":          auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/SeekConsumer":         auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":       auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/DeleteStreamConsumer": auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/RedriveConsumer":      auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/RejectRecord":            auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/CheckQueue":              auth.Describe,
+
+	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
+	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see
+
+	"/tidewire.admin.v1.ForecastService/GetClusterForecast": auth.DescribeNode, // without the streams that the caller may not see
+
+	"/tidewire.admin.v1.ClusterService/GetCluster":         auth.DescribeNode,
+	"/tidewire.admin.v1.ClusterService/GetActivity":        auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.ClusterService/TransferLeadership": auth.TransferLeadership,
+	"/tidewire.admin.v1.ClusterService/DrainNode":          auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/UndrainNode":        auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/RemoveNode":         auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/KeepNode":           auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/Rebalance":          auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/ListMoves":          auth.DescribeNode,
+
+	"/tidewire.admin.v1.PartitionService/RecoverPartition": auth.ChangeNodes,
+	"/tidewire.admin.v1.PartitionService/ListLosses":       auth.DescribeNode, // of a stream that the caller may see
+	"/tidewire.admin.v1.PartitionService/DismissLosses":    auth.ChangeNodes,
+
+	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
+
+	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.AutopilotService/SetAutopilot": auth.ChangeNodes,
+
+	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeClients,
+	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeClients,
+	"/tidewire.admin.v1.ClientService/DisconnectClients": auth.DisconnectClients,
+
+	"/tidewire.admin.v1.ConfigService/GetConfig":    auth.DescribeConfig,
+	"/tidewire.admin.v1.ConfigService/ReloadConfig": auth.ReloadConfig,
+
+	"/tidewire.admin.v1.AccessService/ListRules":   auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/AddRule":     auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/RemoveRule":  auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/Explain":     auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/CreateToken": auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/ListTokens":  auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/RevokeToken": auth.ChangeAccess,
+
+	"/tidewire.admin.v1.AccessService/RevokeCertificate": auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/ListRevocations":   auth.DescribeAccess,
+
+	"/tidewire.admin.v1.QuotaService/ListQuotas":  auth.DescribeNode, // the method leaves out the quotas of others
+	"/tidewire.admin.v1.QuotaService/SetQuota":    auth.ChangeAccess,
+	"/tidewire.admin.v1.QuotaService/RemoveQuota": auth.ChangeAccess,
+
+	// Every client that is known may call these. What it may publish and read is decided when its records get to the node's event loops, as
+	// for clients of the native protocol.
+	"/tidewire.log.v1.LogService/Produce":       auth.DescribeNode,
+	"/tidewire.log.v1.LogService/ProduceStream": auth.DescribeNode,
+	"/tidewire.log.v1.LogService/Consume":       auth.DescribeNode,
+	"/tidewire.log.v1.LogService/ConsumeStream": auth.DescribeNode,
+	"/tidewire.log.v1.LogService/WatchNode":     auth.DescribeNode,
+	"/tidewire.log.v1.LogService/GetValue":      auth.DescribeNode,
+	"/tidewire.log.v1.LogService/PutValue":      auth.DescribeNode,
+	"/tidewire.log.v1.LogService/DeleteValue":   auth.DescribeNode,
+	"/tidewire.log.v1.LogService/GetHistory":    auth.DescribeNode,
+
+	"/grpc.health.v1.Health/Check": auth.DescribeNode,
+	"/grpc.health.v1.Health/List":  auth.DescribeNode,
+	"/grpc.health.v1.Health/Watch": auth.DescribeNode,
+
+	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":      auth.DescribeNode,
+	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": auth.DescribeNode,
+}
+
+// onlyLooks reports whether an action changes nothing, so that the audit log leaves it out.
+func onlyLooks(action auth.Action) bool {
+	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess || action == auth.DescribeClients
+}
+
+// sees returns a function that reports whether the caller may know of a stream.
+func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
+	return s.node.Sees(calls.Caller(ctx))
+}
+
+// hides returns a function that reports whether the caller may not know of the stream with a name, or there is none.
+func (s *Server) hides(ctx context.Context) func(stream string) bool {
+	state, sees := s.node.State(), s.sees(ctx)
+	return func(stream string) bool {
+		st := state.Stream(stream)
+		return st == nil || !sees(st)
+	}
+}
+
+// authorize returns an error if the caller may not use the method on the stream that the request names.
+func (s *Server) authorize(id *auth.Identity, method string, request any) error {
+	action, known := access[method]
+	if !known {
+		return &auth.DeniedError{Identity: id.String(), Action: "call", Resource: method}
+	}
+	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
+		// The caller learns nothing of a stream that it may not know, not even the name.
+		if st := s.node.State().Streams[r.GetId()]; st != nil && !s.node.Sees(id)(st) {
+			return s.node.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
+		}
+	}
+	return s.node.Authorize(id, action, s.resource(request), s.subjects(request)...)
+}
+
+// resource is the name of the stream that a request is about, or "".
+func (s *Server) resource(request any) string {
+	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
+		if st := s.node.State().Streams[r.GetId()]; st != nil {
+			return st.Name
+		}
+	}
+	return nameOf(request)
+}
+
+// subjects are all that a request concerns: what its stream captures, and what that stream is to capture. A request that names several
+// streams concerns all of them.
+func (s *Server) subjects(request any) (all []string) {
+	state, name := s.node.State(), nameOf(request)
+	var streams []*cluster.Stream
+	switch r := request.(type) {
+	case *adminv1.CreateStreamRequest:
+		if all = r.GetStream().GetSubjects(); len(all) == 0 {
+			all = newSubjects(name)
+		}
+		return slices.Concat(all, r.GetStream().GetFormerSubjects())
+	case *adminv1.UpdateStreamRequest:
+		all = slices.Clone(r.GetStream().GetSubjects())
+	case interface{ GetId() uint64 }:
+		if r.GetId() != 0 {
+			if st := state.Streams[r.GetId()]; st != nil {
+				return st.AllSubjects()
+			}
+			return nil
+		}
+		if _, looks := request.(*adminv1.GetStreamRequest); !looks { // undelete or purge
+			streams = state.DeletedStreams(name)
+		}
+	}
+	if name == "" {
+		return all
+	}
+	if st := state.Stream(name); st != nil {
+		streams = append(streams, st)
+	}
+	for _, st := range streams {
+		all = append(all, st.AllSubjects()...)
+	}
+	if len(streams) == 0 { // only those who could create it learn that it does not exist
+		all = append(all, newSubjects(name)...)
+	}
+	return all
+}
+
+// newSubjects is what a new stream captures by default.
+func newSubjects(name string) []string { return []string{name, name + ".>"} }
+
+// acted notes a call that changes something in the audit log.
+func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
+	if _, restores := request.(*adminv1.RestoreRecordsRequest); onlyLooks(access[method]) || restores && err == nil { // the log has the stream's creation
+		return
+	}
+	if errors.Is(err, auth.ErrDenied) { // the refusal has its line
+		return
+	}
+	s.node.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)
+}

@@ -1,0 +1,84 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// GetAutopilot implements adminv1.AutopilotServiceServer.
+func (s *Server) GetAutopilot(ctx context.Context, _ *adminv1.GetAutopilotRequest) (*adminv1.GetAutopilotResponse, error) {
+	from, err := s.node.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	info, err := from.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return autopilotOf(s.node.State(), &info, s.sees(ctx)), nil
+}
+
+// SetAutopilot implements adminv1.AutopilotServiceServer.
+func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotRequest) (*adminv1.SetAutopilotResponse, error) {
+	if !slices.Contains(cluster.Modes, cluster.Mode(r.Mode)) {
+		return nil, badField("mode", "%.32q is none of off, advise and on", r.Mode)
+	}
+	before, err := s.node.SetAutopilot(ctx, cluster.Mode(r.Mode), r.ValidateOnly)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.SetAutopilotResponse{PreviousMode: string(before)}, nil
+}
+
+// autopilotOf describes the autopilot, without the partitions of streams that the caller does not see.
+func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Stream) bool) *adminv1.GetAutopilotResponse {
+	pilot := state.CurrentAutopilot()
+	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode)}
+	named := make(map[uint64][]*adminv1.AutopilotMove) // by group; they lack their names so far
+	add := func(to []*adminv1.AutopilotStep, a *cluster.Action, status string) []*adminv1.AutopilotStep {
+		step := &adminv1.AutopilotStep{Status: status, Kind: string(a.Kind), Node: a.Node, Reason: a.Reason, Change: a.Change}
+		if a.Time != 0 {
+			step.Time = timestamppb.New(time.UnixMilli(a.Time))
+		}
+		for _, shift := range a.Shifts {
+			m := &adminv1.AutopilotMove{Before: shift.From, After: shift.To}
+			step.Moves, named[shift.Group] = append(step.Moves, m), append(named[shift.Group], m)
+		}
+		return append(to, step)
+	}
+	switch {
+	case len(state.Nodes) < 2 || pilot.Mode == cluster.ModeOff:
+	case info.Decision == nil || info.Decision.Mode != pilot.Mode:
+		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, does not answer, or runs an older version"
+	default:
+		for _, step := range info.Decision.Steps {
+			if step.Status == cluster.StatusDue {
+				step.Status = cluster.StatusDoing
+			}
+			out.Steps = add(out.Steps, &step.Action, string(step.Status))
+		}
+	}
+	for _, a := range slices.Backward(pilot.Actions) {
+		out.Actions = add(out.Actions, &a, diagnose.StepDone)
+	}
+	for _, st := range state.Streams {
+		for i := range st.Partitions {
+			if moves := named[st.Partitions[i].Group]; moves != nil && sees(st) {
+				for _, m := range moves {
+					m.Stream, m.Partition = st.Name, uint32(i)
+				}
+			}
+		}
+	}
+	for _, step := range slices.Concat(out.Steps, out.Actions) {
+		step.Moves = slices.DeleteFunc(step.Moves, func(m *adminv1.AutopilotMove) bool { return m.Stream == "" })
+	}
+	return out
+}

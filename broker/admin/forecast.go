@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/outlook"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// GetForecast implements adminv1.NodeServiceServer. It leaves out the streams that the caller may not see.
+func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest) (*adminv1.GetForecastResponse, error) {
+	return s.ShowForecast(ctx, s.node.Forecast())
+}
+
+// ShowForecast answers as GetForecast does, but with a forecast of any node. latest may be nil, and is not changed.
+func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*adminv1.GetForecastResponse, error) {
+	if latest == nil {
+		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.node.Info().ID,
+			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
+	}
+	hidden := s.hides(ctx)
+	out := proto.CloneOf(latest)
+	if out.Disk != nil && hidden(out.Disk.Stream) {
+		out.Disk.Stream = ""
+	}
+	out.Consumers = slices.DeleteFunc(out.Consumers, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
+	return &adminv1.GetForecastResponse{Forecast: out}, nil
+}
+
+// GetClusterForecast implements adminv1.ForecastServiceServer.
+func (s *Server) GetClusterForecast(ctx context.Context, r *adminv1.GetClusterForecastRequest) (*adminv1.GetClusterForecastResponse, error) {
+	all, err := s.node.Outlook(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out, err := all.Answer(ctx, r.Assumptions, s.hides(ctx))
+	if wrong, ok := errors.AsType[outlook.AssumptionError](err); ok {
+		return nil, badField("assumptions", "%s", wrong)
+	}
+	return out, err
+}

@@ -1,0 +1,46 @@
+package console
+
+import (
+	"context"
+	"math"
+	"net"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/logapi"
+)
+
+// fullNode is all that the console needs of its node.
+type fullNode interface {
+	Node
+	Historian
+	calls.Sealed
+	// Transit returns an empty account of the sender of a request.
+	Transit(c net.Conn, authorization []string) *memory.Account
+}
+
+// New makes a console.
+func New(node Node, api *admin.Server, log *logapi.Service) *Console {
+	past, ok := node.(Historian)
+	if !ok {
+		past = noHistory{}
+	}
+	return NewInside(adapter{Node: node, Historian: past}, api, log)
+}
+
+// adapter has the fallbacks for what a Node lacks.
+type adapter struct {
+	Node
+	Historian
+	calls.Inside
+}
+
+func (adapter) Transit(net.Conn, []string) *memory.Account {
+	return memory.New(math.MaxInt64).Transit.Open()
+}
+
+type noHistory struct{}
+
+func (noHistory) PastPulses(context.Context) [][]Pulse   { return nil }
+func (noHistory) PastSums(context.Context, Series) []Sum { return nil }

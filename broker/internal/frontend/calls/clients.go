@@ -1,0 +1,85 @@
+package calls
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// Conn is a connection on which calls come. Each call has its own token, so there may be several clients.
+type Conn struct {
+	net.Conn
+	Door string // the protocol in the list of clients; empty for the console, which is no client
+
+	mu      sync.Mutex // guards the fields below
+	clients []client
+	ended   bool
+}
+
+// client is a caller that publishes or reads.
+type client struct {
+	*roster.Client
+	name, token string
+	connected   context.Context // ends when an operator disconnects the client
+	uncount     func()          // takes the connection off the client's quotas
+}
+
+// identity returns what the connection proves.
+func (c *Conn) identity() auth.Identity {
+	if known, ok := c.Conn.(interface{ Identity() auth.Identity }); ok {
+		return known.Identity()
+	}
+	remote, _ := netip.ParseAddrPort(fmt.Sprint(c.RemoteAddr())) // zero unless it is an IP address
+	return auth.Identity{Method: "none", Remote: remote}
+}
+
+// Ended takes the clients of the connection off the list.
+func (c *Conn) Ended() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended = true
+	for _, one := range c.clients {
+		one.Remove()
+		one.uncount()
+	}
+}
+
+// lastErrorTime is how long the connection of a disconnected client stays open, so that its calls get their error.
+const lastErrorTime = time.Second
+
+// enroll finds the client of a call, or adds it. Error: context.Canceled if the connection has ended.
+func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
+	conn, id, meter := c.Conn, c.id, g.quotas.Meter(c.id.Name)
+	conn.mu.Lock()
+	defer conn.mu.Unlock()
+	if conn.ended {
+		return nil, context.Canceled
+	}
+	at := slices.IndexFunc(conn.clients, func(one client) bool { return one.token == id.Token })
+	if at < 0 {
+		uncount := func() {}
+		if !slices.ContainsFunc(conn.clients, func(one client) bool { return one.name == id.Name }) { // a new token is no new connection
+			if uncount, err = meter.Open(auth.Connections); err != nil {
+				return nil, err
+			}
+		}
+		connected, end := context.WithCancel(context.Background())
+		at, conn.clients = len(conn.clients), append(conn.clients, client{g.roster.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
+			g.log.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", id))
+			end()
+			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
+		}), id.Name, id.Token, connected, uncount})
+	}
+	c.client, c.meter = conn.clients[at].Client, meter
+	return conn.clients[at].connected, nil
+}

@@ -1,0 +1,244 @@
+// Package calls has the steps that every call over gRPC, HTTP or the console passes: the rate limit, the identity, the
+// list of clients, the quotas, the deadline and the metrics. Calls are named like the methods of gRPC.
+package calls
+
+import (
+	"context"
+	"net"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Node is what a Gate needs of its node. Its methods are safe for concurrent use.
+type Node interface {
+	Sealed
+	// Identify makes id that of the holder of the token in the header, if there is one. id is what the connection says.
+	Identify(ctx context.Context, id *auth.Identity, header string) error
+	// Claimed returns the name that a call proves, or "". needed says that the node serves only callers with a name.
+	Claimed(id auth.Identity, header string) (name string, needed bool)
+	// Authorize returns an error if a client may not do something. stream is a name, or "".
+	Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error
+	WireError(err error) *wire.Error // logs internal errors in full
+	Shared() (*memory.Memory, *roster.Roster, *quota.Book)
+}
+
+// Sealed is in each interface that a public package needs of a node. No other module can implement such an interface,
+// so it can grow.
+type Sealed interface{ inside() }
+
+// Inside implements Sealed.
+type Inside struct{}
+
+func (Inside) inside() {}
+
+// Metrics counts calls. telemetry.Metrics implements it.
+type Metrics interface {
+	// Call counts a call that has ended. method is one that exists, or "unknown".
+	Call(method string, code codes.Code)
+	// CallPanicked counts a call that has panicked.
+	CallPanicked()
+}
+
+const (
+	// Deadline is for calls that have none, and do not last.
+	Deadline = 30 * time.Second
+	// checkInterval is how often a call that continues is checked again.
+	checkInterval = time.Second
+	// tokenTime is how long Authenticate waits for other nodes.
+	tokenTime = 5 * time.Second
+)
+
+// Gate lets the calls of one node pass. Its methods are safe for concurrent use.
+type Gate struct {
+	Lane               // of the callers that have none of their own
+	CutOff atomic.Bool // the node reaches no leader
+	Memory *memory.Memory
+
+	node    Node
+	log     *zap.Logger
+	metrics Metrics
+	roster  *roster.Roster
+	quotas  *quota.Book
+	lanes   sync.Map // see laneOf
+	ending  context.Context
+	end     context.CancelFunc
+}
+
+// NewGate returns the Gate of a node.
+func NewGate(node Node, log *zap.Logger, metrics Metrics) *Gate {
+	g := &Gate{Lane: newLane(), node: node, log: log, metrics: metrics}
+	g.Memory, g.roster, g.quotas = node.Shared()
+	g.ending, g.end = context.WithCancel(context.Background())
+	return g
+}
+
+// Stop ends the calls that last.
+func (g *Gate) Stop() { g.end() }
+
+// Call is one call. The front end sets the exported fields.
+type Call struct {
+	Conn          *Conn
+	Method        string
+	Authorization []string // the headers of that name
+	Agent         []string // the headers User-Agent
+	Lasts         bool     // it is a stream, and has no deadline
+	// Authorize returns an error if the caller may not make the call. nil: every client may that the node knows.
+	Authorize func(*auth.Identity) error
+
+	id     *auth.Identity
+	client *roster.Client // nil unless the call is about records
+	meter  *quota.Meter   // pays for the records that are sent
+}
+
+type callKey struct{}
+
+// Of returns the call of a context that comes from Serve.
+func Of(ctx context.Context) *Call { return ctx.Value(callKey{}).(*Call) }
+
+// Caller returns who makes that call.
+func Caller(ctx context.Context) *auth.Identity { return Of(ctx).id }
+
+// AboutRecords reports whether a method is one of LogService.
+func AboutRecords(method string) bool { return strings.HasPrefix(method, logService) }
+
+var logService = "/" + logv1.LogService_ServiceDesc.ServiceName + "/"
+
+var (
+	errEnding = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
+		Message: "the node is stopping: watch again elsewhere or later"}
+	errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+		Message: "this node reaches no leader: call another node; records that have no answer yet may still be stored"}
+)
+
+// Serve calls serve if the caller may make the call. A panic in it fails this call, and no other. Its context ends when
+// the caller may not continue.
+func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			g.metrics.CallPanicked()
+			err = g.internal("panic in an admin call", c.Method, zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+		}
+	}()
+	if _, has := ctx.Deadline(); !has && !c.Lasts {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, Deadline)
+		defer cancel()
+	}
+	ctx, end := context.WithCancelCause(context.WithValue(ctx, callKey{}, c))
+	defer end(nil)
+	defer g.checkLater(ctx, c, end).Stop()
+	if c.id, err = g.allow(ctx, c); err != nil {
+		return err
+	}
+	if c.Lasts {
+		defer context.AfterFunc(g.ending, func() { end(errEnding) })()
+	}
+	if !AboutRecords(c.Method) || c.Conn.Door == "" {
+		return serve(ctx)
+	}
+	connected, err := g.enroll(c)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(connected, func() { end(roster.Disconnected) })()
+	if err = connected.Err(); err == nil {
+		err = serve(ctx)
+	}
+	if err != nil && connected.Err() != nil {
+		return roster.Disconnected
+	}
+	return err
+}
+
+// allow returns who the caller is, if it may make the call: the holder of its token, or of the connection's certificate.
+func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
+	id := c.Conn.identity()
+	for _, header := range c.Authorization {
+		if err := g.node.Identify(ctx, &id, header); err != nil {
+			return nil, err
+		}
+	}
+	if c.Authorize != nil {
+		return &id, c.Authorize(&id)
+	}
+	return &id, g.node.Authorize(&id, auth.DescribeNode, "")
+}
+
+// checkLater ends a call that publishes or reads at a partitioned node, and a lasting call that is not allowed any more.
+// It uses timers, so that an idle call needs no goroutine for it.
+func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseFunc) *time.Timer {
+	return time.AfterFunc(checkInterval, func() {
+		var err error
+		switch {
+		case ctx.Err() != nil:
+			return
+		case g.CutOff.Load() && AboutRecords(c.Method) && c.Method != logv1.LogService_WatchNode_FullMethodName:
+			err = errCutOff
+		case c.Lasts:
+			_, err = g.allow(ctx, c)
+		}
+		if err != nil {
+			end(err)
+			return
+		}
+		g.checkLater(ctx, c, end)
+	})
+}
+
+// Claimed returns the name that a call proves, or "". known is false if the node needs a name and the call proves none.
+// It does not wait.
+func (g *Gate) Claimed(c *Call) (name string, known bool) {
+	name, needed := g.node.Claimed(c.Conn.identity(), strings.Join(c.Authorization, ","))
+	return name, name != "" || !needed
+}
+
+// Authenticate refuses a call whose sender the node does not know, so that its request need not be read. With turn, the
+// refusal counts against the rate. Serve still checks the sender's permissions.
+func (g *Gate) Authenticate(ctx context.Context, c Call, turn bool) error {
+	if _, known := g.Claimed(&c); known {
+		return nil
+	}
+	if turn {
+		if _, err := g.Turn(&c); err != nil {
+			return err
+		}
+	}
+	if authorize := c.Authorize; authorize != nil {
+		c.Authorize = func(id *auth.Identity) error {
+			if name, _ := g.node.Claimed(*id, ""); name != "" { // another node has just created the token
+				return nil
+			}
+			return authorize(id) // explains and audits the refusal
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, tokenTime)
+	defer cancel()
+	_, err := g.allow(ctx, &c)
+	return err
+}
+
+// Observe counts and logs a call that has ended. It never logs what the call carried.
+func (g *Gate) Observe(method string, from net.Conn, began time.Time, code codes.Code) {
+	g.metrics.Call(method, code)
+	level := zap.DebugLevel
+	if code == codes.Internal || code == codes.DataLoss || code == codes.Unknown {
+		level = zap.WarnLevel
+	}
+	if line := g.log.Check(level, "admin call"); line != nil {
+		line.Write(zap.String("method", method), zap.Stringer("code", code), zap.Duration("took", time.Since(began)),
+			zap.Stringer("peer", from.RemoteAddr()))
+	}
+}

@@ -1,0 +1,143 @@
+package inside
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Loopback connects the clients inside a node, with the identity that a front end has found out:
+//
+//	to this node     a pair of sockets; one end goes to an event loop
+//	to another node  a connection between nodes, whose claim names the identity; the other node connects it to a pair of its own
+//
+// From there on they are connections like all others. The native front end calls them gateways.
+type Loopback struct {
+	*env.Env
+	peers *peer.Peers
+	port  *port.Port
+}
+
+// NewLoopback returns the Loopback of a node.
+func NewLoopback(nodeEnv *env.Env, ps *peer.Peers, pt *port.Port) *Loopback {
+	lb := &Loopback{Env: nodeEnv, peers: ps, port: pt}
+	ps.Offer(peer.ForClient, lb.relay)
+	return lb
+}
+
+// DialAs returns a function that connects a native client with this identity to any node of the cluster.
+func (lb *Loopback) DialAs(id auth.Identity, use Use) client.DialFunc {
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if address == lb.Address {
+			return lb.connectHere(id, use.chargesReads())
+		}
+		if !lb.Clustered {
+			return nil, errors.New("this node is alone: it knows no node at " + address)
+		}
+		if err := lb.Catalog.State().Reads(address, cluster.FormatGateways); err != nil {
+			return nil, err
+		}
+		c := lb.peers.Claim(peer.ForClient)
+		c.Client, c.ChargesReads = &id, use.chargesReads()
+		began := time.Now()
+		conn, _, err := lb.peers.ReachAs(ctx, address, c)
+		if secure, ok := conn.(tlsPeer); ok && time.Since(began) > slowHandshake {
+			conn = smallRecords{secure}
+		}
+		return conn, err
+	}
+}
+
+// slowHandshake is less than the TLS handshake takes on a narrow link.
+const slowHandshake = 500 * time.Millisecond
+
+// tlsPeer is a connection to another node with TLS.
+type tlsPeer interface {
+	net.Conn
+	OnArrival(func())
+}
+
+// smallRecords writes TLS records that cross a narrow link within a second. The other node relays only complete records,
+// and would seem silent until a large one has arrived.
+type smallRecords struct{ tlsPeer }
+
+func (c smallRecords) Write(b []byte) (written int, err error) {
+	for record := range slices.Chunk(b, 2<<10) {
+		n, err := c.tlsPeer.Write(record)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// connectHere returns one end of a new connection to this node, for a client with this identity.
+func (lb *Loopback) connectHere(id auth.Identity, chargesReads bool) (net.Conn, error) {
+	if limit := lb.Config().MaxConnections; !lb.port.Admit(0) {
+		return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(limit), Message: "too many connections: close some, or raise the limit"}
+	}
+	mine, its, err := lb.Host.Pair()
+	if err != nil {
+		lb.Connections.Add(-1)
+		return nil, err
+	}
+	if err := lb.port.Door.Take(its, port.Entrant{Gateway: true, Identity: id, ChargesReads: chargesReads}); err != nil {
+		_ = mine.Close()
+		return nil, err
+	}
+	return mine, nil
+}
+
+// relay serves a client of another node's gateway: it passes the bytes on between that node and this one's event loop.
+func (lb *Loopback) relay(c net.Conn, theirs *peer.Claim) {
+	if theirs.Client == nil {
+		return
+	}
+	in, err := lb.connectHere(*theirs.Client, theirs.ChargesReads)
+	if err != nil {
+		we := *lb.WireError(err)
+		we.Bits |= wire.ErrorEndsConnection
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_, _ = io.Copy(in, c)
+		_ = in.Close()
+	}()
+	_, _ = io.Copy(c, in)
+	_ = c.Close() // also ends the other direction
+	_ = in.Close()
+	<-done
+}
+
+// NewPool returns a Pool whose clients connect through the Loopback.
+func (lb *Loopback) NewPool(name string) *Pool {
+	_, standard := lb.Config().Authorizer.(auth.AllowClients)
+	return &Pool{State: &lb.Memory.State, PerHost: !standard, Connect: func(ctx context.Context, id auth.Identity, use Use) (*client.Client, error) {
+		return Connect(ctx, lb.Address, name, lb.DialAs(id, use), lb.Memory)
+	}}
+}
+
+// closeTimeout is how long a reader that has ended waits for its last answers.
+const closeTimeout = 100 * time.Millisecond
+
+// Connect makes a client for a Pool. Its callers count what they publish in the transit budget. The client has room for
+// all of that, so that a partition without a leader holds up no other.
+func Connect(ctx context.Context, address, name string, dial client.DialFunc, budgets *memory.Memory) (*client.Client, error) {
+	return client.Connect(ctx, address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
+		client.WithLocalReads(), client.WithMaxInFlight(int(min(budgets.Transit.Limit(), 1<<30))))
+}

@@ -1,0 +1,204 @@
+// Package inside has the Go clients through which the gRPC, HTTP and NATS front ends reach any node of the cluster.
+// They find the leaders, retry, and store each record once.
+package inside
+
+import (
+	"container/list"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Use is what a client is for. Callers share a client only for the same use.
+type Use uint8
+
+// The uses. For Requests and Readers, the front end charges the read quotas. Otherwise the node that reads does.
+const (
+	Requests Use = iota // publishes and single reads, which see the publishes before them
+	Readers             // subscriptions and consumer groups
+	Workers             // queues and searches
+)
+
+func (u Use) chargesReads() bool { return u != Workers }
+
+const (
+	// idleTime is how long a client stays connected without a caller.
+	idleTime = time.Minute
+	// connectTimeout bounds how long a new client waits for this node.
+	connectTimeout = 5 * time.Second
+	// ownHosts is how many clients of one credential have the address of their callers. Further hosts share one.
+	ownHosts = 8
+)
+
+// ErrStopping is the error of calls when the node stops.
+var ErrStopping = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
+	Message: "the node is stopping: call another node, or again later"}
+
+// Pool lets callers with the same credential share a client. So their records share batches, and an idle caller costs
+// little. Its methods are safe for concurrent use.
+type Pool struct {
+	Connect func(context.Context, auth.Identity, Use) (*client.Client, error)
+	State   *memory.Budget
+	PerHost bool // an authorizer may decide by the address, so hosts never share a client
+
+	mu     sync.Mutex // guards the fields below, and those of the clients
+	open   map[key][]*Client
+	idle   list.List // clients without callers, the oldest first
+	closed bool
+	ending sync.WaitGroup
+}
+
+// key has the whole credential, because each certificate or token can expire or be revoked alone.
+type key struct {
+	id  auth.Identity
+	use Use
+}
+
+// Client is a client of a Pool.
+type Client struct {
+	*client.Client
+	Host netip.Addr // of its callers; zero if they may be on several hosts
+
+	pool    *Pool
+	key     key
+	state   *memory.Account
+	ready   chan struct{} // closed when Client and err are set
+	err     error
+	callers int
+	idle    *list.Element // nil while it has callers
+	expiry  *time.Timer
+}
+
+// Acquire returns the client for a caller, which calls Release when it is done.
+func (p *Pool) Acquire(ctx context.Context, id auth.Identity, use Use) (*Client, error) {
+	c, err := p.join(id, use)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-c.ready:
+		err = c.err
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		c.Release()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
+	k, host := key{id, use}, id.Remote.Addr()
+	if k.id.Remote, k.id.Expires = (netip.AddrPort{}), id.Expires.UTC(); p.PerHost {
+		k.id.Remote = netip.AddrPortFrom(host, 0)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, ErrStopping
+	}
+	defer p.trimLocked()
+	for _, c := range p.open[k] {
+		if (c.Host == host || !c.Host.IsValid()) && (use == Requests || c.callers < native.GatewayReaders) {
+			c.callers++
+			c.wakeLocked()
+			return c, nil
+		}
+	}
+	if others := len(p.open[k]); !p.PerHost && (others >= ownHosts || others > 0 && p.short()) {
+		id.Remote = netip.AddrPort{}
+	}
+	c := &Client{Host: id.Remote.Addr(), pool: p, key: k, state: p.State.Open().For(id.Name), ready: make(chan struct{}), callers: 1}
+	if err := c.state.Take(memory.ClientBytes); err != nil {
+		return nil, err
+	}
+	if p.open == nil {
+		p.open = make(map[key][]*Client)
+	}
+	p.open[k] = append(p.open[k], c)
+	p.ending.Go(func() { c.connect(id) })
+	return c, nil
+}
+
+// short reports whether the node should save memory.
+func (p *Pool) short() bool { return p.State.Free() < p.State.Limit()/2 }
+
+// trimLocked ends the oldest idle clients while memory is short. Those that fit into a 64th of the budget stay.
+func (p *Pool) trimLocked() {
+	for p.short() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64 {
+		p.idle.Front().Value.(*Client).removeLocked()
+	}
+}
+
+// Close disconnects all clients. No call may be running.
+func (p *Pool) Close() {
+	p.mu.Lock()
+	p.closed = true
+	for _, c := range slices.Concat(slices.Collect(maps.Values(p.open))...) {
+		c.removeLocked()
+	}
+	p.mu.Unlock()
+	p.ending.Wait()
+}
+
+func (c *Client) connect(id auth.Identity) {
+	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+	defer cancel()
+	defer close(c.ready)
+	if c.Client, c.err = c.pool.Connect(ctx, id, c.key.use); c.err != nil { // the next caller tries again
+		c.pool.mu.Lock()
+		defer c.pool.mu.Unlock()
+		c.removeLocked()
+	}
+}
+
+// Release ends the use that Acquire began.
+func (c *Client) Release() {
+	p := c.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.callers--; c.callers > 0 || !slices.Contains(p.open[c.key], c) {
+		return
+	}
+	idle := p.idle.PushBack(c)
+	c.idle, c.expiry = idle, time.AfterFunc(idleTime, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if c.idle == idle {
+			c.removeLocked()
+		}
+	})
+}
+
+func (c *Client) wakeLocked() {
+	if c.idle != nil {
+		c.pool.idle.Remove(c.idle)
+		c.expiry.Stop()
+		c.idle = nil
+	}
+}
+
+// removeLocked takes the client out of the pool, and disconnects it in the background.
+func (c *Client) removeLocked() {
+	p := c.pool
+	c.wakeLocked()
+	if p.open[c.key] = slices.DeleteFunc(p.open[c.key], func(other *Client) bool { return other == c }); len(p.open[c.key]) == 0 {
+		delete(p.open, c.key)
+	}
+	c.state.Close()
+	p.ending.Go(func() {
+		if <-c.ready; c.Client != nil {
+			_ = c.Close() // every caller has got its answer
+		}
+	})
+}

@@ -1,0 +1,165 @@
+package records
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/internal/explain"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// feedBytes is about how many bytes wait for a client that reads slowly.
+	feedBytes = 128 << 10
+	// feedRecords is how many records one response has, at most.
+	feedRecords = 1000
+)
+
+// feed is between the goroutine that reads records and the handler that sends them. What gathers while the handler sends becomes the next
+// response.
+type feed struct {
+	wake  chan struct{} // tells the handler that there is something to send
+	room  chan struct{} // tells the reader that it may go on
+	ahead *prefetch
+	meter *quota.Meter
+
+	mu             sync.Mutex // guards the fields below
+	out            []*logv1.ConsumeStreamResponse
+	reported       *logv1.ConsumeStreamResponse // the last one with positions
+	bytes, records int
+	counted        int  // in ahead
+	limited        bool // the client gives credit
+	credit         uint64
+	ended          bool
+	err            error // why the reading has ended
+}
+
+func newFeed(credit uint64, ahead *prefetch) *feed {
+	return &feed{ahead: ahead, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit}
+}
+
+// put adds a record when there is room and credit for it. Errors: errSlow, and that of ctx.
+func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
+	size := proto.Size(rec)
+	f.mu.Lock()
+	for f.bytes > 0 && (f.bytes+size > feedBytes || f.meter.Part(f.records+1, f.bytes+size) < 1) || f.limited && f.credit == 0 {
+		f.mu.Unlock()
+		if err := f.ahead.awaitClient(ctx, f.room); err != nil {
+			return err
+		}
+		f.mu.Lock()
+	}
+	if f.credit > 0 {
+		f.credit--
+	}
+	last := len(f.out) - 1
+	if last < 0 || len(f.out[last].Records) == 0 || len(f.out[last].Records) >= feedRecords {
+		f.out = append(f.out, new(logv1.ConsumeStreamResponse))
+		last++
+	}
+	f.out[last].Records = append(f.out[last].Records, rec)
+	f.records++
+	if f.bytes += size; f.bytes > f.counted { // rarely for each record
+		more := f.bytes + min(f.bytes, 16<<10) - f.counted
+		f.ahead.unsent.Add(int64(more))
+		f.counted += more
+	}
+	f.mu.Unlock()
+	signal(f.wake)
+	return nil
+}
+
+// await waits until there is credit. It returns false if ctx ends first.
+func (f *feed) await(ctx context.Context) bool {
+	for {
+		f.mu.Lock()
+		ready := !f.limited || f.credit > 0
+		f.mu.Unlock()
+		if ready {
+			return true
+		}
+		select {
+		case <-f.room:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// add adds a response without records.
+func (f *feed) add(r *logv1.ConsumeStreamResponse) {
+	f.mu.Lock()
+	f.out = append(f.out, r)
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// report adds a response with positions. It replaces the one before if that is still the last, so they do not pile up for a slow client.
+func (f *feed) report(r *logv1.ConsumeStreamResponse) {
+	f.mu.Lock()
+	if last := len(f.out) - 1; last >= 0 && f.out[last] == f.reported {
+		f.out = f.out[:last]
+	}
+	f.out, f.reported = append(f.out, r), r
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// limit lets the node send so many records and no more. It is called before the reading begins.
+func (f *feed) limit(credit uint64) { f.limited, f.credit = true, credit }
+
+// give lets the node send more records.
+func (f *feed) give(credit uint64) {
+	f.mu.Lock()
+	f.credit += min(credit, 1<<63-f.credit)
+	f.mu.Unlock()
+	signal(f.room)
+}
+
+// end says that nothing follows.
+func (f *feed) end(err error) {
+	f.mu.Lock()
+	if !f.ended {
+		f.ended, f.err = true, err
+	}
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// flush sends what has gathered. done means that the call ends with err.
+func (f *feed) flush(send func(*logv1.ConsumeStreamResponse) error) (done bool, err error) {
+	f.mu.Lock()
+	out := f.out
+	defer f.ahead.unsent.Add(-int64(f.counted))
+	f.out, f.bytes, f.records, f.counted = nil, 0, 0, 0
+	done, err = f.ended, f.err
+	f.mu.Unlock()
+	signal(f.room)
+	for _, r := range out {
+		if err := send(r); err != nil {
+			return true, err
+		}
+	}
+	return done, err
+}
+
+// problemOf returns what the client gets for an error after which reading can continue; nil for other errors.
+func problemOf(err error) *logv1.Problem {
+	we, ok := wireError(err).(*wire.Error)
+	if !ok {
+		return nil
+	}
+	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String()}
+	switch we.Code {
+	case wire.CodeOffsetRange, wire.CodeDataLoss:
+		p.Offset = we.Value
+	case wire.CodeUnknownStream, wire.CodeMalformed, wire.CodeBadChecksum, wire.CodeNotHeld:
+	default:
+		return nil
+	}
+	return p
+}

@@ -1,0 +1,265 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"sync"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// window is how many bytes the nodes may send ahead to the client of one ConsumeStream, at first.
+const window = 256 << 10
+
+// About how many bytes an idle reader keeps, besides its call.
+const (
+	readerBytes   = 16 << 10
+	positionBytes = 128 // for each position in the first request
+)
+
+// source is what a ConsumeStream reads from.
+type source interface {
+	// read passes the records on until the reading ends.
+	read(ctx context.Context, f *feed)
+	// request serves a request after the first.
+	request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error
+	// closed is called when the client has closed its direction. It reports whether the call ends then.
+	closed(ctx context.Context) (done bool, err error)
+	// changed says how the call has changed the consumer or queue that it joins.
+	changed() string
+	// leave ends the reading. lost says that the client has gone.
+	leave(lost bool)
+}
+
+// inOrder reads all records: from a subscription or a consumer.
+type inOrder struct {
+	io.Closer
+	all       func(context.Context) iter.Seq2[client.Record, error]
+	committer *committer // nil: the cluster does not remember positions
+}
+
+// Received is a later request of a Reader, or the end of its direction.
+type Received struct {
+	Request *logv1.ConsumeStreamRequest
+	Err     error
+}
+
+// Reader is the client of Follow.
+type Reader struct {
+	First *logv1.ConsumeStreamRequest // says what to read
+	Later <-chan Received             // nil: there are none
+	// Opened tells the client that it misses nothing from now on. changed is empty, or says how the call has changed a
+	// consumer or queue.
+	Opened func(changed string) error
+	Send   func(*logv1.ConsumeStreamResponse) error
+}
+
+// Follow sends the records of a subscription, a consumer group or a queue. Each reader has its own window, so a slow
+// one does not block the client that it shares.
+func (s *Service) Follow(call context.Context, r Reader) error {
+	use := inside.Readers
+	if r.First.Queue != "" {
+		use = inside.Workers
+	}
+	return s.With(call, use, auth.Read, func(c *client.Client) error {
+		state, transit := account(call, &s.memory.State), account(call, &s.memory.Transit)
+		defer state.Close()
+		defer transit.Close()
+		if err := state.TakeShare(int64(readerBytes + positionBytes*len(r.First.Positions))); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithCancel(call)
+		ahead := s.newPrefetch(ctx, r.First)
+		defer ahead.close()
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer cancel()
+		f := newFeed(r.First.Credit, ahead)
+		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.room), ahead), c, r.First, f, transit, reading.Go)
+		if err != nil {
+			return err
+		}
+		defer func() {
+			cancel()
+			from.leave(call.Err() != nil)
+		}()
+		calls.Of(ctx).Served(r.First)
+		f.meter = calls.Of(ctx).Meter()
+		if err := r.Opened(from.changed()); err != nil {
+			return err
+		}
+		reading.Go(func() { from.read(ctx, f) })
+		return s.serve(ctx, r, from, f)
+	})
+}
+
+// serve sends what the feed has, and serves the later requests.
+func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
+	for {
+		if done, err := f.flush(func(out *logv1.ConsumeStreamResponse) error { return send(ctx, r.Send, out) }); done {
+			return err
+		}
+		select {
+		case <-f.wake:
+		case later := <-r.Later:
+			switch {
+			case errors.Is(later.Err, io.EOF):
+				r.Later = nil
+				if done, err := from.closed(ctx); done {
+					return err
+				}
+			case later.Err != nil:
+				return later.Err
+			default:
+				if err := from.request(ctx, later.Request, f); err != nil {
+					return err
+				}
+			}
+		case <-s.draining:
+			return inside.ErrStopping
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
+func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account, spawn func(func())) (source, error) {
+	interval, err := durationOf("positions_interval", r.PositionsInterval, shortestReport)
+	if err != nil {
+		return nil, err
+	}
+	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
+		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer or a queue continues: leave it out")
+	}
+	if r.Queue != "" {
+		return openQueue(ctx, c, r, f, transit)
+	}
+	if r.Consumer != "" {
+		if len(r.Positions) > 0 {
+			return nil, calls.BadField("positions", "the cluster knows where a consumer continues: leave them out, or read without a consumer")
+		}
+		start, err := startOf(r.Start, client.FromFirst())
+		if err != nil {
+			return nil, err
+		}
+		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, start, client.ManualCommit(), client.Window(window).(client.ConsumerOption))
+		if err != nil {
+			return nil, openError(err)
+		}
+		return &inOrder{consumer, consumer.All, newCommitter(consumer, f, spawn)}, nil
+	}
+	usual := client.FromNext()
+	if len(r.Positions) > 0 { // a partition that is not in the list is newer than the list
+		usual = client.FromFirst()
+	}
+	start, err := startOf(r.Start, usual)
+	if err != nil {
+		return nil, err
+	}
+	options := []client.SubscribeOption{client.Window(window), start}
+	if len(r.Positions) > 0 {
+		saved := r.Positions
+		if interval > 0 {
+			saved = tellDeleted(s.node.State(), saved, f)
+		}
+		positions := make([]client.Position, 0, len(saved))
+		for _, p := range saved {
+			id := p.StreamId
+			if id == 0 {
+				st, err := c.Stream(ctx, p.Stream)
+				if err != nil {
+					return nil, calls.InField("positions", wireError(err))
+				}
+				id = st.ID
+			}
+			positions = append(positions, client.Position{Stream: p.Stream, StreamID: id, Partition: p.Partition, Offset: p.Offset})
+		}
+		options = append(options, client.FromPositions(positions))
+	}
+	sub, err := c.Subscribe(ctx, r.Filter, options...)
+	if err != nil {
+		return nil, openError(err)
+	}
+	if interval > 0 {
+		return &inOrder{Closer: sub, all: reporting(sub, interval, f)}, nil
+	}
+	return &inOrder{Closer: sub, all: sub.All}, nil
+}
+
+func openError(err error) error {
+	if errors.Is(err, client.ErrBadName) {
+		return calls.InField("filter", wireError(err))
+	}
+	return wireError(err)
+}
+
+func (s *inOrder) read(ctx context.Context, f *feed) {
+	var last error
+	for rec, err := range s.all(ctx) {
+		if last = err; err != nil {
+			if p := problemOf(err); p != nil {
+				f.add(&logv1.ConsumeStreamResponse{Problem: p})
+			}
+			continue
+		}
+		out := RecordOf(&rec)
+		if s.committer != nil {
+			out.Delivery = s.committer.read(rec)
+		}
+		if last = f.put(ctx, out); last == errSlow { // the handler may be stuck in Send
+			s.leave(false)
+			for range s.all(ctx) { // drops what is prefetched
+			}
+		}
+		if last != nil {
+			break
+		}
+	}
+	f.end(wireError(last))
+}
+
+// closed does nothing: the client only reads from now on.
+func (*inOrder) closed(context.Context) (done bool, err error) { return false, nil }
+
+func (s *inOrder) changed() string {
+	if s.committer == nil {
+		return ""
+	}
+	return s.committer.consumer.Changed()
+}
+
+func (s *inOrder) leave(bool) { _ = s.Close() } // the client learns of each commit by itself
+
+// onlyFirst refuses a later request that says what to read.
+func onlyFirst(r *logv1.ConsumeStreamRequest) error {
+	if r.Filter != "" || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil || r.PositionsInterval != nil {
+		return calls.BadField("filter", "only the first request says what to read: begin another call")
+	}
+	return nil
+}
+
+func (s *inOrder) request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
+	if err := onlyFirst(r); err != nil {
+		return err
+	}
+	if len(r.Answers) > 0 {
+		return calls.BadField("answers", "only records of a queue have answers: name one in the first request")
+	}
+	f.give(r.Credit)
+	if len(r.Positions) == 0 {
+		return nil
+	}
+	if s.committer == nil {
+		return calls.BadField("positions", "without a consumer, the cluster does not remember positions: name one in the first request, or store them yourself")
+	}
+	return s.committer.commit(ctx, r.Positions)
+}

@@ -1,0 +1,64 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// shortestReport is the shortest interval at which a client can ask for positions.
+const shortestReport = 100 * time.Millisecond
+
+var errReportDue = errors.New("it is time to send the positions")
+
+// reporting returns the records of a subscription, and adds its positions to f: at first, and then at an interval. It does so between two
+// iterations, when each record before the positions is in f.
+func reporting(sub *client.Subscription, interval time.Duration, f *feed) func(context.Context) iter.Seq2[client.Record, error] {
+	untilDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
+		ctx, cancel := context.WithTimeoutCause(ctx, interval, errReportDue)
+		defer cancel()
+		for rec, err := range sub.All(ctx) {
+			if due = errors.Is(err, errReportDue); due || !yield(rec, err) {
+				break
+			}
+		}
+		return due
+	}
+	return func(ctx context.Context) iter.Seq2[client.Record, error] {
+		return func(yield func(client.Record, error) bool) {
+			for due := true; due; due = untilDue(ctx, yield) {
+				out := new(logv1.ConsumeStreamResponse)
+				for _, p := range sub.Positions() {
+					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition, Offset: p.Offset})
+				}
+				f.report(out)
+			}
+		}
+	}
+}
+
+// tellDeleted adds a problem to f for each stream in positions that was deleted while the client was away. It returns the positions without those of
+// streams that cannot be undeleted any more.
+func tellDeleted(state *cluster.State, positions []*logv1.Position, f *feed) (kept []*logv1.Position) {
+	told := make(map[uint64]bool)
+	for _, p := range positions {
+		st := state.Streams[p.StreamId]
+		purged := st == nil && p.StreamId > 0 && p.StreamId < state.NextStream // this node may not know a newer stream yet
+		if (purged || st != nil && st.Deleted != 0) && !told[p.StreamId] {
+			told[p.StreamId] = true
+			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream,
+				Message: fmt.Sprintf("stream %s was deleted: its records after the last position are missing, if it had any", p.Stream)})})
+		}
+		if !purged {
+			kept = append(kept, p)
+		}
+	}
+	return kept
+}

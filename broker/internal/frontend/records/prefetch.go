@@ -1,0 +1,162 @@
+package records
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// prefetch counts the records that have arrived for one reader, and are not sent (link.Memory). An idle reader has none.
+//
+// If a client's share of the budget is used up, its subscriptions pause, and continue in turn. A member of a consumer
+// group or queue cannot pause. It has a larger share, and beyond that its call ends.
+type prefetch struct {
+	service        *Service
+	ctx            context.Context
+	line           *line
+	member         bool
+	frames, unsent *memory.Account
+
+	mu      sync.Mutex // guards the fields below
+	held    int64      // by frames
+	grown   int64      // the largest window
+	prepaid bool       // frames has room for the next one
+}
+
+const (
+	// littleBytes is how much a subscription may hold without waiting its turn.
+	littleBytes = 8 << 10
+	// memberBytes is with how much a member counts at most. Each of its partitions sends a frame ahead, so a member of
+	// many partitions would never fit otherwise.
+	memberBytes = 2 * window
+)
+
+var errSlow = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "this reader has taken no record within timeouts.slow-consumer, and other readers wait for its memory: " +
+		"continue at its last position, or raise memory.limit"}
+
+// line is where the paused subscriptions of one client wait.
+type line struct {
+	turn    chan struct{} // has an item for the one that waits for memory
+	waiting atomic.Int64
+	readers int // guarded by lines.mu
+}
+
+type lines struct {
+	mu     sync.Mutex
+	byName map[string]*line
+}
+
+// count adds readers to the line of a client, and returns the line.
+func (all *lines) count(name string, readers int) *line {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	l := all.byName[name]
+	if l == nil {
+		l = &line{turn: make(chan struct{}, 1)}
+		all.byName[name] = l
+	}
+	if l.readers += readers; l.readers == 0 {
+		delete(all.byName, name)
+	}
+	return l
+}
+
+func (s *Service) newPrefetch(ctx context.Context, r *logv1.ConsumeStreamRequest) *prefetch {
+	return &prefetch{service: s, ctx: ctx, line: s.lines.count(calls.Caller(ctx).Name, 1), member: r.Consumer != "" || r.Queue != "",
+		frames: account(ctx, &s.memory.Prefetch), unsent: account(ctx, &s.memory.Prefetch)}
+}
+
+func (p *prefetch) close() {
+	p.frames.Close()
+	p.unsent.Close()
+	p.service.lines.count(calls.Caller(p.ctx).Name, -1)
+}
+
+// room lets the window grow for a distant node, while the budget has memory to spare (link.Room).
+func (p *prefetch) room(size int64) bool {
+	b := &p.service.memory.Prefetch
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if b.Free()+p.frames.Held()-size < b.Largest() {
+		return false
+	}
+	p.grown = max(p.grown, size)
+	return true
+}
+
+// Take implements link.Memory.
+func (p *prefetch) Take(bytes int64) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch more := p.counted(p.held+bytes) - p.frames.Held(); {
+	case p.prepaid:
+		p.frames.Add(more)
+	case p.member:
+		err = p.frames.Take(more)
+	case p.held+bytes > littleBytes && p.line.waiting.Load() > 0:
+		err = errSlow
+	default:
+		err = p.frames.TakeShare(more)
+	}
+	if err == nil {
+		p.held, p.prepaid = p.held+bytes, false
+	}
+	return err
+}
+
+func (p *prefetch) counted(held int64) int64 {
+	if p.member {
+		return min(held, max(memberBytes, p.grown))
+	}
+	return held
+}
+
+// Release implements link.Memory.
+func (p *prefetch) Release(bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.held -= bytes
+	p.frames.Set(p.counted(p.held))
+}
+
+// Await implements link.Memory. The first in line gives up if slow readers have had time to end, and there is still no room.
+func (p *prefetch) Await(bytes int64) error {
+	p.line.waiting.Add(1)
+	defer p.line.waiting.Add(-1)
+	select {
+	case p.line.turn <- struct{}{}:
+		defer func() { <-p.line.turn }()
+	case <-p.ctx.Done():
+		return context.Cause(p.ctx)
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, 3*p.service.node.SlowConsumerTimeout())
+	defer cancel()
+	err := p.frames.AwaitShare(ctx, max(bytes, window)) // more records may have come meanwhile
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.prepaid = err == nil
+	return err
+}
+
+// awaitClient waits until the client has taken records. Errors: errSlow, and that of ctx.
+func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
+	for {
+		select {
+		case <-taken:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(p.service.node.SlowConsumerTimeout()):
+			if p.line.waiting.Load() > 0 && p.frames.Held() > littleBytes {
+				return errSlow
+			}
+		}
+	}
+}

@@ -1,0 +1,283 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// messageOf converts a message. It does not copy keys and values: the client does.
+func messageOf(m *logv1.Message) (out client.Message, err error) {
+	out = client.Message{Subject: m.GetSubject(), Key: m.GetKey(), Value: m.GetValue(), ID: m.GetId()}
+	if m.GetTime() != nil {
+		if err := m.Time.CheckValid(); err != nil {
+			return out, calls.BadField("message.time", err.Error())
+		}
+		out.Time = m.Time.AsTime()
+	}
+	for _, h := range m.GetHeaders() {
+		out.Headers = append(out.Headers, client.Header{Name: h.GetName(), Value: h.GetValue()})
+	}
+	if out.TTL, err = durationOf("message.ttl", m.GetTtl(), time.Millisecond); err != nil {
+		return out, err
+	}
+	out.Delay, err = durationOf("message.delay", m.GetDelay(), time.Millisecond)
+	return out, err
+}
+
+// durationOf converts the value of a field. It returns 0 for one that is absent.
+func durationOf(field string, d *durationpb.Duration, least time.Duration) (time.Duration, error) {
+	if d != nil && (!d.IsValid() || d.AsDuration() < least) {
+		return 0, calls.BadField(field, fmt.Sprintf("must be at least %d ms; for none, leave it out", least.Milliseconds()))
+	}
+	return d.AsDuration(), nil
+}
+
+func ackOf(number uint64, a *client.Ack) *logv1.Ack {
+	return &logv1.Ack{Message: number, Stream: a.Stream, Partition: a.Partition, Offset: a.Offset, Epoch: a.Epoch, Quorum: uint32(a.Quorum), Voters: uint32(a.Voters), Duplicate: a.Duplicate}
+}
+
+// publishError adds what the request did wrong.
+func publishError(err error) *calls.RequestError {
+	e := &calls.RequestError{Err: wireError(err)}
+	switch {
+	case is(e, wire.CodeBadName):
+		e.In = "message.subject"
+	case is(e, wire.CodeTooLarge), is(e, wire.CodeMalformed):
+		e.In = "message"
+	case wire.IsNeverDue(e):
+		e.In = "message.delay"
+	}
+	return e
+}
+
+// Produce stores one record.
+func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *logv1.ProduceResponse, err error) {
+	m, err := messageOf(r.Message)
+	if err != nil {
+		return nil, err
+	}
+	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
+		ack, err := c.Publish(ctx, m)
+		if err != nil {
+			return publishError(err)
+		}
+		out = &logv1.ProduceResponse{Ack: ackOf(0, &ack)}
+		return nil
+	})
+	return out, err
+}
+
+// mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
+const (
+	mostUnansweredBytes = 12 << 20
+	mostUnanswered      = 16 << 10
+)
+
+// fewUnansweredBytes is how many bytes a ProduceStream may have without an answer if the node is short of memory.
+const fewUnansweredBytes = 256 << 10
+
+// About how many bytes a record and a header need besides their contents.
+const (
+	recordBytes = 256
+	headerBytes = 48
+)
+
+// production is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends the acknowledgements.
+type production struct {
+	wake    chan struct{}   // tells the handler that something has changed
+	room    chan struct{}   // tells the reader that there is room again
+	transit *memory.Account // the records without an answer
+
+	mu         sync.Mutex // guards the fields below
+	acks       []*logv1.Ack
+	unanswered int
+	bytes      int
+	ended      bool   // no more records come
+	err        error  // how the call ends; no more records are taken
+	failed     uint64 // number of the record that err is about
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Publisher is the client of Publish.
+type Publisher interface {
+	// Recv returns the next records, or io.EOF. It runs on its own goroutine, also after Publish has returned.
+	Recv() (*logv1.ProduceStreamRequest, error)
+	Send(*logv1.ProduceStreamResponse) error
+}
+
+// Publish stores records until the publisher has no more, or one fails.
+func (s *Service) Publish(ctx context.Context, stream Publisher) error {
+	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.memory.Transit)}
+		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
+		return p.answer(ctx, stream, s.draining)
+	})
+}
+
+// answer sends the acks.
+func (p *production) answer(ctx context.Context, stream Publisher, draining <-chan struct{}) error {
+	for {
+		acks, done, err := p.take()
+		if len(acks) > 0 {
+			if err := send(ctx, stream.Send, &logv1.ProduceStreamResponse{Acks: acks}); err != nil {
+				return err
+			}
+			continue
+		}
+		if done {
+			return err
+		}
+		select {
+		case <-p.wake:
+		case <-draining:
+			draining = nil
+			p.end(inside.ErrStopping)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// read publishes what the client sends.
+func (p *production) read(ctx context.Context, c *client.Client, stream Publisher) {
+	for number := uint64(0); ; {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			err = nil
+		} else if err == nil {
+			calls.Of(ctx).Received(r)
+			for _, m := range r.Messages {
+				if !p.publish(ctx, c, number, m) {
+					return
+				}
+				number++
+			}
+			continue
+		}
+		p.end(err)
+		return
+	}
+}
+
+// publish publishes one record when there is room for it. It returns false if the call takes no more.
+func (p *production) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
+	size := proto.Size(m)
+	if !p.begin(ctx, size) {
+		return false
+	}
+	message, err := messageOf(m)
+	if err == nil {
+		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.answered(number, size, &ack, err) })
+	}
+	if err != nil {
+		p.answered(number, size, nil, err)
+	}
+	return true
+}
+
+// begin waits until there is room for a record. It waits only for this call's records, and for its client to read their acknowledgements.
+func (p *production) begin(ctx context.Context, size int) bool {
+	for {
+		p.mu.Lock()
+		switch {
+		case p.ended:
+			p.mu.Unlock()
+			return false
+		case p.unanswered+len(p.acks) < mostUnanswered && p.takeLocked(size):
+			p.unanswered++
+			p.bytes += size
+			p.mu.Unlock()
+			return true
+		}
+		p.mu.Unlock()
+		select {
+		case <-p.room:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// takeLocked counts a record if there is room for it. There always is for one, as its request has found room.
+func (p *production) takeLocked(size int) bool {
+	bytes := int64(recordBytes + size)
+	switch {
+	case p.unanswered == 0:
+		p.transit.Add(bytes)
+		return true
+	case p.transit.Held() < fewUnansweredBytes:
+		return p.bytes+size <= mostUnansweredBytes && p.transit.Take(bytes) == nil
+	}
+	return p.bytes+size <= mostUnansweredBytes && p.transit.TakeSpare(bytes)
+}
+
+// answered notes the result of one record.
+func (p *production) answered(number uint64, size int, ack *client.Ack, err error) {
+	p.mu.Lock()
+	p.unanswered--
+	p.bytes -= size
+	p.transit.Add(-int64(recordBytes + size))
+	if err == nil {
+		p.acks = append(p.acks, ackOf(number, ack))
+	} else {
+		p.failLocked(number, err)
+	}
+	p.mu.Unlock()
+	signal(p.room)
+	signal(p.wake)
+}
+
+// failLocked ends the call because of one record. If several fail, the client learns of the first one that may be stored, or else of the first one.
+func (p *production) failLocked(number uint64, err error) {
+	p.ended = true
+	unknown, wasUnknown := errors.Is(err, client.ErrUnknownOutcome), errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
+	if p.err == nil || unknown && !wasUnknown || unknown == wasUnknown && number < p.failed {
+		p.failed = number
+		e := publishError(err)
+		e.Details, p.err = map[string]string{"message": strconv.FormatUint(number, 10)}, e
+	}
+}
+
+// end takes no more records. What was taken is still answered.
+func (p *production) end(err error) {
+	p.mu.Lock()
+	if !p.ended {
+		p.ended, p.err = true, err
+	}
+	p.mu.Unlock()
+	signal(p.room)
+	signal(p.wake)
+}
+
+// take returns the new acknowledgements. done means that everything is answered and the call ends with err.
+func (p *production) take() (acks []*logv1.Ack, done bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	acks, p.acks = p.acks, nil
+	signal(p.room)
+	return acks, p.ended && p.unanswered == 0, p.err
+}

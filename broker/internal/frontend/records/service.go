@@ -1,0 +1,110 @@
+// Package records publishes and reads for the gRPC and HTTP front ends. Its requests and answers are the messages of
+// proto/log/v1, and the context of each method comes from calls.Gate.Serve.
+//
+// A client of package inside does the work, with the identity of the caller. So guarantees, permissions and errors are
+// those of the native protocol, and a request reaches its partition whichever node was asked.
+package records
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Node is what the Service needs of its node. Its methods are safe for concurrent use.
+type Node interface {
+	State() *cluster.State
+	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.
+	SlowConsumerTimeout() time.Duration
+	// Refused notes a refusal in the audit log.
+	Refused(id *auth.Identity, action auth.Action, err error)
+}
+
+// ClientName is the name of the clients inside the node. Consumer groups show it for their members.
+const ClientName = "LogService"
+
+// Service serves the requests of one node. Its methods are safe for concurrent use.
+type Service struct {
+	node     Node
+	memory   *memory.Memory
+	pool     *inside.Pool
+	lines    lines
+	draining chan struct{} // closed when the node stops
+	drain    sync.Once
+}
+
+// New makes a Service, which owns the pool.
+func New(node Node, budgets *memory.Memory, pool *inside.Pool) *Service {
+	return &Service{node: node, memory: budgets, pool: pool, lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{})}
+}
+
+// Drain makes streams end as soon as what they have taken is answered, and refuses new calls.
+func (s *Service) Drain() { s.drain.Do(func() { close(s.draining) }) }
+
+// Close disconnects the clients. No call may be running.
+func (s *Service) Close() {
+	s.Drain()
+	s.pool.Close()
+}
+
+// With calls f with a client that acts for the caller. action is for the audit log.
+func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, f func(*client.Client) error) error {
+	select {
+	case <-s.draining:
+		return inside.ErrStopping
+	default:
+	}
+	id := calls.Caller(ctx)
+	c, err := s.pool.Acquire(ctx, *id, use)
+	if err != nil {
+		return wireError(err)
+	}
+	defer c.Release()
+	if err = wireError(f(c.Client)); is(err, wire.CodeDenied) && !c.Host.IsValid() { // the node that refused knows no address
+		s.node.Refused(id, action, err)
+	}
+	return err
+}
+
+// account returns an empty account of the caller.
+func account(ctx context.Context, b *memory.Budget) *memory.Account {
+	return b.Open().For(calls.Caller(ctx).Name)
+}
+
+// send counts an answer of a stream, and sends it.
+func send[Answer any](ctx context.Context, to func(Answer) error, answer Answer) error {
+	if err := calls.Of(ctx).Sends(ctx, answer); err != nil {
+		return err
+	}
+	return to(answer)
+}
+
+func is(err error, code wire.Code) bool { return err != nil && errors.Is(err, &wire.Error{Code: code}) }
+
+// wireError turns an error of the client into the one that a node gives to its clients.
+func wireError(err error) error {
+	e, ok := errors.AsType[*client.Error](err)
+	switch {
+	case ok:
+		we := &wire.Error{Code: e.Code, RetryAfter: e.RetryAfter, Value: e.Value, Message: e.Message}
+		if e.Retriable {
+			we.Bits = wire.ErrorRetriable
+		}
+		if we.Message == "" && e.Err != nil {
+			we.Message = e.Err.Error()
+		}
+		return we
+	case errors.Is(err, client.ErrClosed), errors.Is(err, client.ErrDisconnected):
+		return inside.ErrStopping
+	}
+	return err
+}

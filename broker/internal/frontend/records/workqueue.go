@@ -1,0 +1,190 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// worker is a ConsumeStream that shares the records of a work queue with others. The caller answers each record.
+//
+// The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a record from the queue only if
+// there is credit, so that no record waits here while another program could process it.
+type worker struct {
+	queue   *client.Queue
+	transit *memory.Account // open
+	leaving bool            // the caller has closed its direction; only the handler uses it
+
+	mu   sync.Mutex // guards the fields below
+	last uint64     // number of the last delivery
+	open map[uint64]client.Delivery
+}
+
+// ahead is from how much credit on the queue may send records before there is credit for them. They arrive faster then.
+const ahead = 100
+
+// openQueue joins the queue that the first request names.
+func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account) (source, error) {
+	if r.Consumer != "" {
+		return nil, calls.BadField("queue", "a call reads from a queue or from a consumer, not from both")
+	}
+	if len(r.Positions) > 0 {
+		return nil, calls.BadField("positions", "a queue remembers its records: leave the positions out")
+	}
+	start, err := startOf(r.Start, client.FromFirst())
+	if err != nil {
+		return nil, err
+	}
+	credit := max(r.Credit, 1)
+	f.limit(credit)
+	options := []client.QueueOption{start, client.MaxInFlight(int(min(credit, mostUnanswered))), client.Window(window).(client.QueueOption)}
+	if credit < ahead {
+		options = append(options, client.OnDemand())
+	}
+	q, err := c.Queue(ctx, r.Queue, r.Filter, append(options, settingOptions(r.QueueSettings)...)...)
+	if err != nil {
+		err = openError(err)
+		if _, said := errors.AsType[*wire.Error](err); !said && ctx.Err() == nil { // the client has refused the options
+			err = calls.BadField("queue_settings", err.Error())
+		}
+		return nil, err
+	}
+	return &worker{queue: q, transit: transit, open: make(map[uint64]client.Delivery)}, nil
+}
+
+// settingOptions returns an option for each field that is set. The queue keeps its other settings.
+func settingOptions(s *logv1.QueueSettings) (options []client.QueueOption) {
+	if s.GetAckWait() != nil {
+		options = append(options, client.AckWait(s.AckWait.AsDuration()))
+	}
+	if s.GetMaxDeliveries() > 0 {
+		options = append(options, client.MaxDeliveries(int(s.MaxDeliveries)))
+	}
+	if len(s.GetBackoff()) > 0 {
+		backoff := make([]time.Duration, len(s.Backoff))
+		for i, d := range s.Backoff {
+			backoff[i] = d.AsDuration()
+		}
+		options = append(options, client.Backoff(backoff...))
+	}
+	if s.GetDeadLetter() != "" {
+		options = append(options, client.DeadLetter(s.DeadLetter))
+	}
+	return options
+}
+
+func (w *worker) read(ctx context.Context, f *feed) {
+	var last error
+	if !f.await(ctx) {
+		return
+	}
+	for d, err := range w.queue.All(ctx) {
+		if last = err; err != nil {
+			if p := problemOf(err); p != nil {
+				f.add(&logv1.ConsumeStreamResponse{Problem: p})
+			}
+			continue
+		}
+		rec := RecordOf(&d.Record)
+		d.Value = nil
+		d.Record = d.Clone() // without the memory that the record shares with others
+		if last = w.transit.Take(sizeOfDelivery(&d)); last != nil {
+			break
+		}
+		w.mu.Lock()
+		w.last++
+		w.open[w.last] = d
+		rec.Delivery, rec.Deliveries = w.last, uint32(d.Deliveries)
+		w.mu.Unlock()
+		if last = f.put(ctx, rec); last != nil || !f.await(ctx) {
+			break
+		}
+	}
+	f.end(wireError(last))
+}
+
+// sizeOfDelivery returns about how many bytes a delivery in worker.open has.
+func sizeOfDelivery(d *client.Delivery) int64 {
+	size := recordBytes + len(d.Key)
+	for name, value := range d.Headers() {
+		size += headerBytes + len(name) + len(value)
+	}
+	return int64(size)
+}
+
+func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
+	if err := onlyFirst(r); err != nil {
+		return err
+	}
+	if len(r.Positions) > 0 {
+		return calls.BadField("positions", "a queue gets an answer for each record, not positions")
+	}
+	f.give(r.Credit)
+	for _, a := range r.Answers {
+		if err := w.answer(a, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *worker) answer(a *logv1.Answer, f *feed) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	d, waits := w.open[a.Delivery]
+	switch {
+	case a.Delivery == 0 || a.Delivery > w.last:
+		return calls.BadField("answers.delivery", fmt.Sprintf("this call has not delivered a record with the number %d", a.Delivery))
+	case !waits:
+		return nil
+	}
+	switch o := a.Outcome.(type) {
+	case *logv1.Answer_Done:
+		if !o.Done {
+			return calls.BadField("answers.done", "to give a record back, use retry or reject")
+		}
+		d.Ack()
+	case *logv1.Answer_Retry:
+		d.Nak(o.Retry.AsDuration())
+	case *logv1.Answer_Reject:
+		d.Reject(o.Reject)
+	case *logv1.Answer_Extend:
+		d.Extend(o.Extend.AsDuration())
+		return nil
+	default:
+		return calls.BadField("answers.outcome", "an answer says what has become of the record: done, retry, reject or extend")
+	}
+	delete(w.open, a.Delivery)
+	w.transit.Add(-sizeOfDelivery(&d))
+	f.give(1)
+	return nil
+}
+
+func (w *worker) changed() string { return w.queue.Changed() }
+
+// leave fails the oldest unanswered delivery if the caller has gone without closing its direction: that record may
+// have killed it. The later ones go back as untried.
+func (w *worker) leave(lost bool) {
+	defer w.queue.Close()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if lost && len(w.open) > 0 && !w.leaving {
+		w.open[slices.Min(slices.Collect(maps.Keys(w.open)))].Nak(time.Millisecond)
+	}
+}
+
+// closed ends the call when the answers are stored.
+func (w *worker) closed(ctx context.Context) (done bool, err error) {
+	w.leaving = true
+	return true, wireError(w.queue.Flush(ctx))
+}

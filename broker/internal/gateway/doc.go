@@ -1,2 +1,0 @@
-// Package gateway connects package logapi with the node.
-package gateway

@@ -1,0 +1,385 @@
+package logapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/offsets"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Limits of a search.
+const (
+	mostFound      = 100 // records in one answer
+	mostPartitions = 64  // that one search reads
+	searchParallel = 8   // partitions that one search reads at a time
+	mostSearches   = 4   // that run at a time; the others wait
+	previewBytes   = 256 // of a key or a value, unless the search asks for whole records
+	leadBytes      = 32  // of a preview, before the text that the search has found
+)
+
+// Search asks for a page of the records of one stream.
+type Search struct {
+	Stream    string  `json:"stream"`    // empty: the stream that captures Filter, which must then be a subject
+	Partition *uint32 `json:"partition"` // nil: all
+	Filter    string  `json:"filter"`    // for subjects; the caller needs the right to read only these. Empty: all
+	Key       []byte  `json:"key"`       // empty: any
+	Text      []byte  `json:"text"`      // that the value contains; empty: any
+	// Newest searches only the newest record of each key, in a stream that keeps these. It needs Filter, and a forward search without Time.
+	Newest bool `json:"-"`
+	// Wants selects among the records that fit the other fields. Several goroutines call it. Nil: all.
+	Wants func(*client.Record) bool `json:"-"`
+	// Headers names the headers that a preview keeps.
+	Headers []string `json:"-"`
+	// Backward searches from the newest record to the oldest, and otherwise from the oldest to the newest.
+	Backward bool `json:"backward"`
+	// Time is the time of storing at which a forward search begins. Zero: it begins with the oldest record.
+	Time time.Time `json:"time"`
+	// At names the partitions to read, in place of Partition and Time. A forward search reads each from this offset on, and a backward search
+	// below it.
+	At    map[uint32]uint64 `json:"at"`
+	Limit int               `json:"limit"` // records, 1 to mostFound
+	// Whole asks for one record with its headers and all its bytes.
+	Whole bool `json:"whole"`
+	// Patience is how long the search goes on if it finds too few records. It always makes one step in each partition.
+	Patience time.Duration `json:"-"`
+}
+
+// Found is the answer to a Search.
+type Found struct {
+	// Hits has the records of each partition in the order of the search. Those of different partitions are merged by their time of storing.
+	Hits []Hit
+	// Next is Search.At for the next page. It has only the partitions with offsets that the search has not passed.
+	Next map[uint32]uint64
+}
+
+// Hit is a record that a search has found. Unless the search asks for a whole record, it is a preview: it has only the headers in
+// Search.Headers, and only previewBytes of each of them, of its key and of its value.
+type Hit struct {
+	*logv1.Record
+	ValueBytes int // size of the whole value
+	ValueStart int // where the preview begins in the value: shortly before Search.Text, or at 0
+	KeyBytes   int // size of the whole key
+}
+
+// Search finds records for the caller in ctx (calls.Caller). It reads with the caller's rights, as Consume does.
+func (s *Service) Search(ctx context.Context, q *Search) (found *Found, err error) {
+	if err := q.check(); err != nil {
+		return nil, err
+	}
+	select {
+	case s.searches <- struct{}{}:
+		defer func() { <-s.searches }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	err = s.records.With(ctx, inside.Workers, auth.Read, func(c *client.Client) (err error) {
+		found, err = q.run(ctx, c)
+		return err
+	})
+	return found, err
+}
+
+func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
+	st, err := q.stream(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	named := *q
+	q, named.Stream = &named, st.Name
+	scans, err := q.plan(c, st.Partitions)
+	if err != nil {
+		return nil, err
+	}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(searchParallel)
+	for _, sc := range scans {
+		all.Go(func() error { return sc.run(ctx) })
+	}
+	if err := all.Wait(); err != nil {
+		return nil, err
+	}
+	return q.merge(scans), nil
+}
+
+func (q *Search) check() error {
+	if err := wire.ValidStreamName(q.Stream); err != nil && (q.Stream != "" || wire.ValidSubject(q.Filter) != nil) {
+		return calls.InField("stream", err)
+	}
+	if q.Filter != "" {
+		if err := wire.ValidFilter(q.Filter); err != nil {
+			return calls.InField("filter", err)
+		}
+	}
+	switch {
+	case q.Limit < 1 || q.Limit > mostFound:
+		return calls.BadField("limit", fmt.Sprintf("%d is not between 1 and %d", q.Limit, mostFound))
+	case q.Whole && (q.Limit != 1 || len(q.At) != 1):
+		return calls.BadField("whole", "needs the limit 1, and one partition with an offset")
+	case q.Backward && !q.Time.IsZero():
+		return calls.BadField("time", "is only for a forward search")
+	}
+	return nil
+}
+
+// stream returns the stream that the search reads. It does not use StreamOf, which needs the right to publish.
+func (q *Search) stream(ctx context.Context, c *client.Client) (client.Stream, error) {
+	if q.Stream != "" {
+		return c.Stream(ctx, q.Stream)
+	}
+	all, err := c.StreamsMatching(ctx, q.Filter)
+	if err != nil {
+		return client.Stream{}, err
+	}
+	for _, st := range all {
+		if slices.ContainsFunc(st.Subjects, func(filter string) bool { return wire.Match(filter, q.Filter) }) {
+			return st, nil
+		}
+	}
+	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
+}
+
+// plan returns a scan for each partition that the search reads, ordered by partition.
+func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []*scan, err error) {
+	var numbers []uint32
+	switch {
+	case len(q.At) > 0:
+		for number := range q.At {
+			numbers = append(numbers, number)
+		}
+		slices.Sort(numbers)
+	case q.Partition != nil:
+		numbers = []uint32{*q.Partition}
+	default:
+		for _, p := range partitions {
+			numbers = append(numbers, p.Number)
+		}
+	}
+	if len(numbers) > mostPartitions {
+		return nil, calls.BadField("partition", fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", mostPartitions, len(numbers)))
+	}
+	until := time.Now().Add(q.Patience)
+	for _, number := range numbers {
+		if int64(number) >= int64(len(partitions)) {
+			return nil, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream, len(partitions), number)}
+		}
+		p := partitions[number]
+		if p.Leader == 0 { // its offsets are not known, so it would seem to be empty
+			return nil, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf("partition %d of stream %s has no leader at present: choose another partition, or try again later", number, q.Stream)}
+		}
+		sc := &scan{Search: q, client: c, until: until, number: number, start: p.LogStart, end: p.HighWatermark}
+		if at, given := q.At[number]; given && q.Backward {
+			sc.end = min(sc.end, at)
+		} else if given {
+			sc.start = max(sc.start, at)
+		}
+		scans = append(scans, sc)
+	}
+	return scans, nil
+}
+
+// merge makes one page from the hits of all partitions.
+func (q *Search) merge(scans []*scan) *Found {
+	out := &Found{Next: make(map[uint32]uint64)}
+	for len(out.Hits) < q.Limit {
+		var first *scan
+		for _, sc := range scans {
+			if len(sc.hits) > 0 && (first == nil || q.precedes(sc.hits[0], first.hits[0])) {
+				first = sc
+			}
+		}
+		if first == nil {
+			break
+		}
+		out.Hits, first.hits = append(out.Hits, first.hits[0]), first.hits[1:]
+	}
+	for _, sc := range scans {
+		switch {
+		case len(sc.hits) > 0 && q.Backward:
+			out.Next[sc.number] = sc.hits[0].Offset + 1
+		case len(sc.hits) > 0:
+			out.Next[sc.number] = sc.hits[0].Offset
+		case sc.start >= sc.end:
+		case q.Backward:
+			out.Next[sc.number] = sc.end
+		default:
+			out.Next[sc.number] = sc.start
+		}
+	}
+	return out
+}
+
+func (q *Search) precedes(a, b Hit) bool {
+	if q.Backward {
+		a, b = b, a
+	}
+	return a.StoredTime.AsTime().Before(b.StoredTime.AsTime())
+}
+
+// scan searches one partition.
+type scan struct {
+	*Search
+	client     *client.Client
+	until      time.Time // the scan begins no step after this time, except the first
+	number     uint32
+	start, end uint64 // the offsets that the scan has not passed
+	hits       []Hit  // in the order of the search
+}
+
+// Sizes of the steps. The first fetch is small, as most searches have no filter and need few records.
+const (
+	firstFetchBytes = 64 << 10
+	largestWindow   = 1 << 16 // offsets
+)
+
+func (sc *scan) run(ctx context.Context) error {
+	if sc.Backward {
+		return sc.backward(ctx)
+	}
+	return sc.forward(ctx)
+}
+
+func (sc *scan) forward(ctx context.Context) error {
+	if len(sc.At) == 0 && !sc.Time.IsZero() {
+		got, err := sc.fetch(ctx, client.FromTime(sc.Time), 1)
+		if err != nil {
+			return err
+		}
+		sc.start = got.Next
+		if len(got.Records) > 0 {
+			sc.start = got.Records[0].Offset
+		}
+	}
+	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit; size = wire.MaxBatch {
+		records, next, err := sc.read(ctx, sc.start, sc.end, size)
+		if err != nil {
+			return err
+		}
+		if room := sc.Limit - len(sc.hits); len(records) > room {
+			records, next = records[:room], records[room].Offset
+		}
+		sc.hits, sc.start = append(sc.hits, sc.hitsOf(records)...), next
+		if !time.Now().Before(sc.until) {
+			break
+		}
+	}
+	return nil
+}
+
+// backward reads windows of offsets, each before the last one and larger. A log can be read only forward, so it reads each window to its end.
+func (sc *scan) backward(ctx context.Context) error {
+	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; window, first = min(4*window, largestWindow), false {
+		begin, room := sc.end-min(window, sc.end-sc.start), sc.Limit-len(sc.hits)
+		var newest []Hit
+		for at := begin; at < sc.end; {
+			if !first && !time.Now().Before(sc.until) {
+				return nil // the next page reads this window again
+			}
+			records, next, err := sc.read(ctx, at, sc.end, wire.MaxBatch)
+			if err != nil {
+				return err
+			}
+			newest = append(newest, sc.hitsOf(records[max(0, len(records)-room):])...)
+			newest, at = newest[max(0, len(newest)-room):], next
+		}
+		if sc.end = begin; len(newest) == room {
+			sc.end = newest[0].Offset
+		}
+		if len(newest) == 0 && window == largestWindow { // a recovery skips very many offsets
+			sc.end = offsets.GapStart(sc.start, sc.end, largestWindow, func(from, to uint64) bool {
+				records, next, err := sc.read(ctx, from, to, firstFetchBytes)
+				return err == nil && len(records) == 0 && next >= to
+			})
+		}
+		slices.Reverse(newest)
+		sc.hits = append(sc.hits, newest...)
+	}
+	return nil
+}
+
+// read fetches once, and returns the records in [from, to) that the search wants. next is above from.
+func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []client.Record, next uint64, err error) {
+	got, err := sc.fetch(ctx, client.FromOffset(from), size, client.ReadYourWrites(client.Ack{Offset: to - 1})) // a replica may be behind
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
+		return nil, e.Value, nil // retention has deleted the records meanwhile
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	if got.Next <= from {
+		return nil, 0, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+			Message: fmt.Sprintf("no replica of partition %d that answers has offset %d: try again later", sc.number, from)}
+	}
+	if sc.Newest { // a key that has changed since the search began has its newest record after the former end
+		sc.end = max(sc.end, got.HighWatermark)
+		to = sc.end
+	}
+	records = got.Records[:0]
+	for i := range got.Records {
+		if r := &got.Records[i]; r.Offset < to && sc.fits(r) {
+			records = append(records, *r)
+		}
+	}
+	return records, got.Next, nil
+}
+
+func (q *Search) fits(r *client.Record) bool {
+	return (len(q.Key) == 0 || bytes.Equal(r.Key, q.Key)) && bytes.Contains(r.Value, q.Text) && (q.Wants == nil || q.Wants(r))
+}
+
+func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...client.FetchOption) (*client.Fetched, error) {
+	if sc.Newest {
+		more = append(more, client.NewestOfKeys())
+	}
+	return sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(sc.Filter))...)
+}
+
+// hitsOf converts records. A preview has copies of the bytes, so that it does not keep the memory of the whole fetch.
+func (sc *scan) hitsOf(found []client.Record) []Hit {
+	hits := make([]Hit, len(found))
+	for i := range found {
+		r := records.RecordOf(&found[i])
+		hits[i] = Hit{Record: r, ValueBytes: len(r.Value), KeyBytes: len(r.Key)}
+		if sc.Whole {
+			continue
+		}
+		hits[i].ValueStart = previewStart(r.Value, sc.Text)
+		r.Key, r.Value, r.Headers = preview(r.Key), preview(r.Value[hits[i].ValueStart:]), nil
+		for _, name := range sc.Headers {
+			if value, has := found[i].Header(name); has {
+				r.Headers = append(r.Headers, &logv1.Header{Name: name, Value: preview(value)})
+			}
+		}
+	}
+	return hits
+}
+
+// previewStart returns where the preview of a value begins, so that it has the text: at 0, or shortly before the text. It splits no character
+// of UTF-8.
+func previewStart(value, text []byte) int {
+	at := bytes.Index(value, text)
+	if at+len(text) <= previewBytes {
+		return 0
+	}
+	start := max(0, at-leadBytes)
+	for start > 0 && start < at && !utf8.RuneStart(value[start]) {
+		start++
+	}
+	return start
+}
+
+func preview(b []byte) []byte { return bytes.Clone(b[:min(len(b), previewBytes)]) }

@@ -1,0 +1,74 @@
+package client
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// dropRefusedLocked fails only those records of a batch that a refusal is about, because they may come from different
+// callers. The others are sent again. It returns false if the refusal is about the whole batch, which has index i.
+func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
+	if b.count == 1 || b.whole || b.maybeStored || e.Value == 0 || e.Code != wire.CodeDenied && !wire.IsNeverDue(e) {
+		return false
+	}
+	b.buf = bytes.Clone(b.buf) // see putHeader
+	encoded, raw := b.decode()
+	records := make([]wire.Record, b.count)
+	for n, it := 0, encoded.Iterate(raw); n < len(records) && it.Next(&records[n]); n++ {
+	}
+	errs := make([]error, len(records))
+	for n := range records {
+		if e.Code == wire.CodeLimit {
+			errs[n] = neverDue(&records[n], e)
+		} else if e.Value <= uint64(len(records)) && sameRights(&records[n], &records[e.Value-1]) {
+			errs[n] = &Error{Code: e.Code, Message: e.Message}
+		}
+	}
+	removed := b.remove(func(n uint32, done completion) bool {
+		if errs[n] != nil && done.call != nil { // after the callbacks of earlier batches
+			p.c.failures.add(errs[n], 1)
+			p.results = append(p.results, batchResult{err: errs[n], calls: []completion{done}, number: b.number})
+		} else if errs[n] != nil {
+			p.c.fail(done, 0, errs[n])
+		}
+		return errs[n] != nil
+	})
+	if p.c.cfg.idempotent {
+		p.shiftSequencesLocked(i+1, removed)
+	}
+	if b.resend = b.count > 0; !b.resend {
+		p.resolveLocked(b, Ack{}, nil)
+	}
+	if removed > 0 {
+		p.rounds = 0 // there is no reason to slow down
+	}
+	p.removeFinishedLocked()
+	return removed > 0
+}
+
+// sameRights reports whether two records need the same permissions.
+func sameRights(a, b *wire.Record) bool {
+	rollups := func(r *wire.Record) (all []string) {
+		for h := range r.Headers {
+			if string(h.Name) == "Nats-Rollup" {
+				all = append(all, string(h.Value))
+			}
+		}
+		return all
+	}
+	return bytes.Equal(a.Subject, b.Subject) && (len(a.Key) > 0) == (len(b.Key) > 0) && slices.Equal(rollups(a), rollups(b))
+}
+
+// neverDue returns an error if a record's delay is too long for the retention that a refusal names. A record that would
+// expire first has a batch of its own; see checkDelayLocked.
+func neverDue(r *wire.Record, e *wire.Error) error {
+	_, err := wire.CheckDelay(slices.Collect(r.Headers), time.Duration(e.Value)*time.Millisecond)
+	if own, ok := errors.AsType[*wire.Error](err); ok {
+		return fromWire(own)
+	}
+	return nil
+}
