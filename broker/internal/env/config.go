@@ -254,7 +254,7 @@ func (c Config) WithDefaults() Config {
 	}
 	def(&c.MemoryLimit, int64(float64(sys.AvailableMemory())*memoryShare))
 	if c.MaxConnections == 0 {
-		c.MaxConnections = min(sys.OpenFileLimit()*7/10, int(min(c.MemoryLimit/connectionShare/connectionBytes(&c), 1<<20)))
+		c.MaxConnections = min(sys.OpenFileLimit()*7/10, int(min(c.MemoryLimit/connectionShare/connectionBytes(c.secure()), 1<<20)))
 	}
 	if c.MaxRequests == 0 {
 		c.MaxRequests = 1024

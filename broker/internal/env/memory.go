@@ -44,17 +44,18 @@ const memoryShare = 0.75
 // MaxPartitions is how many partitions a node with these settings has memory for.
 func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
 
-func connectionBytes(c *Config) int64 {
-	if c.secure() {
+func connectionBytes(tls bool) int64 {
+	if tls {
 		return connectionCost + tlsCost
 	}
 	return connectionCost
 }
 
-// ConnectionMemory returns with how many bytes so many connections count, of which some speak HTTP or gRPC. Those
-// that only a higher MaxConnections allows do not count.
-func ConnectionMemory(c *Config, all, http int64) int64 {
-	return min(max(all*connectionBytes(c), all*connectionCost+http*httpCost), c.MemoryLimit/connectionShare)
+// ConnectionBytes returns with how many bytes the connections count, of which so many speak HTTP or gRPC. Those that
+// only a higher MaxConnections allows do not count.
+func (env *Env) ConnectionBytes(http int64) int64 {
+	all := env.Connections.Load()
+	return min(max(all*connectionBytes(env.Certs != nil), all*connectionCost+http*httpCost), env.Config().MemoryLimit/connectionShare)
 }
 
 // buffers is the sum of PublishMemory, HotMemory, OutboundMemory and InboundMemory. It is a float, as each may be near the largest int64.

@@ -4,8 +4,6 @@ import (
 	"container/list"
 	"sync"
 	"time"
-
-	"github.com/tidewire/tidewire/broker/internal/env"
 )
 
 // Admit counts a new connection, unless the node has reserve more than limits.max-connections, or is out of
@@ -25,7 +23,7 @@ func (pt *Port) Admit(reserve int) bool {
 
 // ConnectionMemory returns about how many bytes the connections need.
 func (pt *Port) ConnectionMemory() int64 {
-	return env.ConnectionMemory(pt.Config(), pt.Connections.Load(), pt.HTTP1.Open.Load()+pt.HTTP2.Open.Load())
+	return pt.ConnectionBytes(pt.HTTP1.Open.Load() + pt.HTTP2.Open.Load())
 }
 
 // leastIdle protects a connection between two requests that follow each other.
