@@ -48,3 +48,7 @@ func (a adapter) State() *cluster.State                    { return a.Replicas()
 func (adapter) Outside(net.Addr) bool                      { return false }
 func (adapter) SlowConsumerTimeout() time.Duration         { return time.Minute }
 func (adapter) Refused(*auth.Identity, auth.Action, error) {}
+
+func (adapter) CouldPublish(*auth.Identity) func(string) bool {
+	return func(string) bool { return true }
+}

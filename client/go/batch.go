@@ -27,6 +27,8 @@ type batch struct {
 	finished    bool // acknowledged or failed; leaves the queue when it is the first
 	maybeStored bool // may be stored: it was sent, and no answer says so
 
+	drops int // how often it has lost refused records
+
 	compress bool // a record asks for it
 	whole    bool // all records are stored, or none (PublishAll)
 	delayed  bool // a record has a delay

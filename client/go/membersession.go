@@ -163,6 +163,7 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 	}
 	if d.cost, err = s.p.m.held.take(d.runs); err != nil {
 		own.free()
+		s.p.m.flushLocked()
 		s.p.m.endLocked(err)
 		return nil
 	}

@@ -119,7 +119,7 @@ func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 			d, final, err := q.next(ctx)
 			current = d
 			more := yield(d, err)
-			if current.session = nil; !more || final {
+			if current = (Delivery{}); !more || final {
 				return
 			}
 		}

@@ -9,10 +9,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// mostDrops bounds the round trips for a batch with many denied subjects. After them it fails as a whole, unless it has
+// a record of Publish.
+const mostDrops = 16
+
 // dropRefusedLocked fails only those records of a batch that a refusal is about, because they may come from different
 // callers. The others are sent again. It returns false if the refusal is about the whole batch, which has index i.
 func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if b.count == 1 || b.whole || b.maybeStored || e.Value == 0 || e.Code != wire.CodeDenied && !wire.IsNeverDue(e) {
+		return false
+	}
+	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // see putHeader
@@ -28,12 +35,10 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 			errs[n] = &Error{Code: e.Code, Message: e.Message}
 		}
 	}
+	p.failCallbacksLocked(b, errs)
 	removed := b.remove(func(n uint32, done completion) bool {
-		if errs[n] != nil && done.call != nil { // after the callbacks of earlier batches
-			p.c.failures.add(errs[n], 1)
-			p.results = append(p.results, batchResult{err: errs[n], calls: []completion{done}, number: b.number})
-		} else if errs[n] != nil {
-			p.c.fail(done, 0, errs[n])
+		if errs[n] != nil {
+			p.c.fail(completion{wait: done.wait}, 0, errs[n])
 		}
 		return errs[n] != nil
 	})
@@ -48,6 +53,25 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	}
 	p.removeFinishedLocked()
 	return removed > 0
+}
+
+// failCallbacksLocked gives each refused record's callback its error, after the callback before it.
+func (p *producer) failCallbacksLocked(b *batch, errs []error) {
+	var kept *completion
+	for i, done := range b.calls {
+		switch err := errs[done.index]; {
+		case err == nil:
+			kept = &b.calls[i]
+		case kept == nil:
+			p.results = append(p.results, batchResult{err: err, calls: []completion{done}, number: b.number})
+		default:
+			before := kept.call
+			kept.call = func(ack Ack, its error) {
+				before(ack, its)
+				done.call(Ack{}, err)
+			}
+		}
+	}
 }
 
 // sameRights reports whether two records need the same permissions.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -469,7 +470,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		return nil
 	}
 	if it.cost, err = s.held.take(runs); err != nil {
-		s.lacks = it.cost
+		s.lacks, s.received[key] = it.cost, cmp.Or(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
 		s.reopenLocked(0)
 		s.mu.Unlock()

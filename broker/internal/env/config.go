@@ -136,7 +136,7 @@ type Config struct {
 	// does the limit of the garbage collector. Default: three quarters of the memory of the cgroup, or else of the machine. At least 32 MiB.
 	MemoryLimit int64
 	// MaxConnections is how many clients may be connected. Default: seven tenths of the process's limit of open files, which leaves enough
-	// for segments and other nodes, but at most as many as fit into an eighth of MemoryLimit, at 16 KiB each, or 40 KiB with TLS.
+	// for segments and other nodes, but at most as many as fit into a third of MemoryLimit, at 16 KiB each, or 40 KiB with TLS.
 	MaxConnections int
 	// MaxRequests is how many requests (FETCH, METADATA, OPEN, …) of one connection may be unanswered. Default 1024.
 	MaxRequests int

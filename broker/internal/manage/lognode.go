@@ -24,6 +24,11 @@ func (l logNode) Outside(local net.Addr) bool { return l.manager.SideOf(local) =
 
 func (l logNode) SlowConsumerTimeout() time.Duration { return l.manager.Config().SlowConsumerTimeout }
 
+func (l logNode) CouldPublish(id *auth.Identity) func(string) bool {
+	c := l.manager.engine.As(*id)
+	return func(subject string) bool { return c.Could(auth.Publish, "", subject) }
+}
+
 func (l logNode) Refused(id *auth.Identity, action auth.Action, err error) {
 	l.manager.guard.Audit.Refused(id, action, "", err)
 }

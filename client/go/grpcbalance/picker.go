@@ -153,7 +153,7 @@ func (b *balancing) UpdateClientConnState(s balancer.ClientConnState) error {
 	return b.Balancer.UpdateClientConnState(s)
 }
 
-// Build implements env.PickerBuilder.
+// Build implements base.PickerBuilder.
 func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 	if len(info.ReadySCs) == 0 {
 		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)

@@ -59,7 +59,7 @@ const lastErrorTime = time.Second
 
 // enroll finds the client of a call, or adds it. Error: context.Canceled if the connection has ended.
 func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
-	conn, id, meter := c.Conn, c.id, g.quotas.Meter(c.id.Name)
+	conn, id := c.Conn, c.id
 	conn.mu.Lock()
 	defer conn.mu.Unlock()
 	if conn.ended {
@@ -69,7 +69,7 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 	if at < 0 {
 		uncount := func() {}
 		if !slices.ContainsFunc(conn.clients, func(one client) bool { return one.name == id.Name }) { // a new token is no new connection
-			if uncount, err = meter.Open(auth.Connections); err != nil {
+			if uncount, err = c.meter.Open(auth.Connections); err != nil {
 				return nil, err
 			}
 		}
@@ -80,6 +80,6 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
 		}), id.Name, id.Token, connected, uncount})
 	}
-	c.client, c.meter = conn.clients[at].Client, meter
+	c.client = conn.clients[at].Client
 	return conn.clients[at].connected, nil
 }

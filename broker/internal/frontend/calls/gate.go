@@ -146,7 +146,7 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	if c.Lasts {
 		defer context.AfterFunc(g.ending, func() { end(errEnding) })()
 	}
-	if !AboutRecords(c.Method) || c.Conn.Door == "" {
+	if c.meter = g.quotas.Meter(c.id.Name); !AboutRecords(c.Method) || c.Conn.Door == "" {
 		return serve(ctx)
 	}
 	connected, err := g.enroll(c)

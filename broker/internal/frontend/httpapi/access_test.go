@@ -2,9 +2,6 @@ package httpapi_test
 
 import (
 	"bytes"
-	"crypto/tls"
-	"crypto/x509"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -68,16 +65,11 @@ func TestOnlyOnThePortForClients(t *testing.T) {
 }
 
 func TestTokens(t *testing.T) {
-	ca, audit := NewCA(t), filepath.Join(t.TempDir(), "audit")
-	n := StartSecure(t, ca, func(c *env.Config) {
-		c.AuditLog, c.Certs = audit, ca.Node("node", func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)} })
-	})
+	audit := filepath.Join(t.TempDir(), "audit")
+	n, u := visitSecure(t, func(c *env.Config) { c.AuditLog = audit })
 	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
 	AddRules(t, n, Allow("page", auth.RightRead, "orders.>"), Allow("till", auth.RightPublish, "orders.new"))
 	page, till := AddToken(t, n, "page"), "Bearer "+AddToken(t, n, "till").String()
-	u, roots := visit(t, n), x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca.PEM())
-	u.base, u.transport.TLSClientConfig, u.transport.ForceAttemptHTTP2 = "https://"+n.Addr().String(), &tls.Config{RootCAs: roots}, true // as curl and browsers
 
 	for _, request := range []string{"POST /v1/publish/orders.new", "POST /v1/publish", "GET /v1/records/orders/0", "GET /v1/events/orders.>", "DELETE /v1/kv/a/b"} {
 		if h := u.do(401, request, "").header; h.Get("WWW-Authenticate") != "Bearer" {
@@ -92,10 +84,7 @@ func TestTokens(t *testing.T) {
 	s.values("1")
 	u.do(401, "POST /v1/publish/orders.new", "2") // the connection does not remember the token
 
-	if err := n.Catalog.SetQuota(t.Context(), auth.Quota{Who: "page", Limits: auth.Amounts{auth.Connections: 1}}); err != nil {
-		t.Fatal(err)
-	}
-	Eventually(t, "the quota applies", func() bool { return len(n.Usage.Meter("page").Tabs()) > 0 })
+	setQuota(t, n, "page", auth.Amounts{auth.Connections: 1})
 	u.do(429, "GET /v1/events/"+withToken, "").has("quota")
 	u.open(withToken).expect("failure", "quota")
 

@@ -2,16 +2,23 @@ package httpapi_test
 
 import (
 	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 func TestMain(m *testing.M) { Main(m) }
@@ -21,19 +28,50 @@ type user struct {
 	t         *testing.T
 	base      string
 	transport *http.Transport
+	ctx       context.Context // of the requests; nil: each must end soon
 }
 
 func visit(t *testing.T, n *node.Node) *user {
-	u := &user{t, "http://" + n.Addr().String(), &http.Transport{ExpectContinueTimeout: Patience}}
+	u := &user{t, "http://" + n.Addr().String(), &http.Transport{ExpectContinueTimeout: Patience}, nil}
 	t.Cleanup(u.transport.CloseIdleConnections)
 	return u
+}
+
+// visitSecure starts a node with certificates.
+func visitSecure(t *testing.T, change func(*env.Config)) (*node.Node, *user) {
+	ca := NewCA(t)
+	n := StartSecure(t, ca, change, func(c *env.Config) {
+		c.Certs = ca.Node("node", func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)} })
+	})
+	u, roots := visit(t, n), x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca.PEM())
+	u.base, u.transport.TLSClientConfig = "https://"+n.Addr().String(), &tls.Config{RootCAs: roots}
+	u.transport.ForceAttemptHTTP2 = true // as curl and browsers
+	return n, u
+}
+
+// team creates a stream, and returns the headers of a client that may use it.
+func team(t *testing.T, n *node.Node, spec cluster.StreamSpec) []string {
+	CreateOn(t, n, spec)
+	for _, subject := range []string{spec.Name, spec.Name + ".>"} {
+		AddRules(t, n, Allow(Role(spec.Name), auth.RightRead, subject), Allow(Role(spec.Name), auth.RightPublish, subject))
+	}
+	return []string{"Authorization", "Bearer " + AddToken(t, n, spec.Name).String()}
+}
+
+func setQuota(t *testing.T, n *node.Node, who string, limits auth.Amounts) {
+	t.Helper()
+	if err := n.Catalog.SetQuota(t.Context(), auth.Quota{Who: who, Limits: limits}); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the quota applies", func() bool { return len(n.Usage.Meter(who).Tabs()) > 0 })
 }
 
 // send makes a request such as "GET /v1/kv/a/b". headers are pairs of names and values.
 func (u *user) send(request string, body io.Reader, headers ...string) *http.Response {
 	u.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	r, err := http.NewRequestWithContext(Short(u.t), method, u.base+path, body)
+	r, err := http.NewRequestWithContext(cmp.Or(u.ctx, Short(u.t)), method, u.base+path, body)
 	if err != nil {
 		u.t.Fatal(err)
 	}

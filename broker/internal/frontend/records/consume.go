@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -79,9 +78,6 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *lo
 		options = append(options, client.Linearizable())
 	case r.MinHighWatermark > 0:
 		options = append(options, client.ReadYourWrites(client.Ack{Offset: r.MinHighWatermark - 1}))
-	}
-	if calls.Of(ctx).Meter().Await(ctx, quota.Read, nil) != nil {
-		return nil, context.Cause(ctx)
 	}
 	err = s.With(ctx, inside.Requests, auth.Read, func(c *client.Client) (err error) {
 		out, err = fetch(ctx, c, r, options)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -41,7 +42,10 @@ type source interface {
 
 // inOrder reads all records: from a subscription or a consumer.
 type inOrder struct {
-	io.Closer
+	from interface {
+		All(context.Context) iter.Seq2[client.Record, error]
+		Close() error
+	}
 	all       func(context.Context) iter.Seq2[client.Record, error]
 	committer *committer // nil: the cluster does not remember positions
 }
@@ -83,6 +87,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer reading.Wait()
 		defer cancel()
 		f := newFeed(r.First.Credit, ahead)
+		ahead.resumes = func(before *cluster.State) { tellDeletedSince(before, s.node.State(), r.First.Filter, f) }
 		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.room), ahead), c, r.First, f, transit, reading.Go)
 		if err != nil {
 			return err
@@ -190,9 +195,9 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		return nil, openError(err)
 	}
 	if interval > 0 {
-		return &inOrder{Closer: sub, all: reporting(sub, interval, f)}, nil
+		return &inOrder{from: sub, all: reporting(sub, interval, f)}, nil
 	}
-	return &inOrder{Closer: sub, all: sub.All}, nil
+	return &inOrder{from: sub, all: sub.All}, nil
 }
 
 func openError(err error) error {
@@ -215,16 +220,15 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 		if s.committer != nil {
 			out.Delivery = s.committer.read(rec)
 		}
-		if last = f.put(ctx, out); last == errSlow { // the handler may be stuck in Send
-			s.leave(false)
-			for range s.all(ctx) { // drops what is prefetched
-			}
-		}
-		if last != nil {
+		if last = f.put(ctx, out); last != nil {
 			break
 		}
 	}
-	f.end(wireError(last))
+	if f.end(wireError(last)); last == errSlow { // the handler may be stuck in Send
+		s.leave(false)
+		for range s.from.All(ctx) { // drops what is prefetched. It reports no positions: the last record was not sent
+		}
+	}
 }
 
 // closed does nothing: the client only reads from now on.
@@ -237,7 +241,7 @@ func (s *inOrder) changed() string {
 	return s.committer.consumer.Changed()
 }
 
-func (s *inOrder) leave(bool) { _ = s.Close() } // the client learns of each commit by itself
+func (s *inOrder) leave(bool) { _ = s.from.Close() } // the client learns of each commit by itself
 
 // onlyFirst refuses a later request that says what to read.
 func onlyFirst(r *logv1.ConsumeStreamRequest) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,11 +23,13 @@ type prefetch struct {
 	line           *line
 	member         bool
 	frames, unsent *memory.Account
+	resumes        func(paused *cluster.State) // gets the catalog of the time when the pause began
 
-	mu      sync.Mutex // guards the fields below
-	held    int64      // by frames
-	grown   int64      // the largest window
-	prepaid bool       // frames has room for the next one
+	mu      sync.Mutex  // guards the fields below
+	held    int64       // by frames
+	grown   int64       // the largest window
+	prepaid *time.Timer // frames has room for the next one, until the timer fires; nil: it has not
+	paused  *cluster.State
 }
 
 const (
@@ -96,7 +99,8 @@ func (p *prefetch) Take(bytes int64) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch more := p.counted(p.held+bytes) - p.frames.Held(); {
-	case p.prepaid:
+	case p.prepaid != nil:
+		p.prepaid.Stop()
 		p.frames.Add(more)
 	case p.member:
 		err = p.frames.Take(more)
@@ -106,7 +110,9 @@ func (p *prefetch) Take(bytes int64) (err error) {
 		err = p.frames.TakeShare(more)
 	}
 	if err == nil {
-		p.held, p.prepaid = p.held+bytes, false
+		p.held, p.prepaid = p.held+bytes, nil
+	} else {
+		p.paused = p.service.node.State()
 	}
 	return err
 }
@@ -138,11 +144,23 @@ func (p *prefetch) Await(bytes int64) error {
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, 3*p.service.node.SlowConsumerTimeout())
 	defer cancel()
-	err := p.frames.AwaitShare(ctx, max(bytes, window)) // more records may have come meanwhile
+	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil { // more records may have come meanwhile
+		return err
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.prepaid = err == nil
-	return err
+	p.resumes(p.paused)
+	var expiry *time.Timer
+	expiry = time.AfterFunc(p.service.node.SlowConsumerTimeout(), func() { // the records may be gone
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.prepaid == expiry {
+			p.prepaid = nil
+			p.frames.Set(p.held)
+		}
+	})
+	p.prepaid, p.paused = expiry, nil
+	return nil
 }
 
 // awaitClient waits until the client has taken records. Errors: errSlow, and that of ctx.

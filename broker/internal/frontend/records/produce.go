@@ -104,6 +104,12 @@ type production struct {
 	room    chan struct{}   // tells the reader that there is room again
 	transit *memory.Account // the records without an answer
 
+	// Only the reader uses these. After a record that will probably be denied, it waits for the answers. Each denied
+	// subject costs a round trip, which also the other callers of the client would wait for.
+	could    func(subject string) bool
+	subject  string // of the last record
+	doubtful bool
+
 	mu         sync.Mutex // guards the fields below
 	acks       []*logv1.Ack
 	unanswered int
@@ -133,6 +139,7 @@ func (s *Service) Publish(ctx context.Context, stream Publisher) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.memory.Transit)}
+		p.could = s.node.CouldPublish(calls.Caller(ctx))
 		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
 		return p.answer(ctx, stream, s.draining)
 	})
@@ -189,6 +196,9 @@ func (p *production) publish(ctx context.Context, c *client.Client, number uint6
 	if !p.begin(ctx, size) {
 		return false
 	}
+	if m.GetSubject() != p.subject || p.doubtful {
+		p.subject, p.doubtful = m.GetSubject(), wire.ValidSubject(m.GetSubject()) == nil && !p.could(m.GetSubject())
+	}
 	message, err := messageOf(m)
 	if err == nil {
 		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.answered(number, size, &ack, err) })
@@ -207,6 +217,7 @@ func (p *production) begin(ctx context.Context, size int) bool {
 		case p.ended:
 			p.mu.Unlock()
 			return false
+		case p.doubtful && p.unanswered > 0:
 		case p.unanswered+len(p.acks) < mostUnanswered && p.takeLocked(size):
 			p.unanswered++
 			p.bytes += size

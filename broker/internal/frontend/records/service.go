@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,6 +26,9 @@ type Node interface {
 	State() *cluster.State
 	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.
 	SlowConsumerTimeout() time.Duration
+	// CouldPublish returns a function that reports whether this node would let the client publish to a subject.
+	// Only one goroutine at a time may call it.
+	CouldPublish(*auth.Identity) func(subject string) bool
 	// Refused notes a refusal in the audit log.
 	Refused(id *auth.Identity, action auth.Action, err error)
 }
@@ -62,6 +66,9 @@ func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, 
 	case <-s.draining:
 		return inside.ErrStopping
 	default:
+	}
+	if use == inside.Requests && action == auth.Read && calls.Of(ctx).Meter().Await(ctx, quota.Read, nil) != nil { // before it needs memory
+		return context.Cause(ctx)
 	}
 	id := calls.Caller(ctx)
 	c, err := s.pool.Acquire(ctx, *id, use)

@@ -1,0 +1,29 @@
+//go:build long && !race
+
+package httpapi_test
+
+import (
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Each client has its own host and TLS connection, and the publishers leave theirs open.
+func TestIdleClientsAreCheap(t *testing.T) {
+	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit = 768 << 20 })
+	u.ctx = t.Context()
+	web, pay := team(t, n, cluster.StreamSpec{Name: "web"}), team(t, n, cluster.StreamSpec{Name: "pay"})
+	readers := make([]*source, 5000)
+	for host := range readers {
+		readers[host] = u.from(host).follow("web", web...)
+	}
+	for host := range 10_000 {
+		u.from(host).do(200, "POST /v1/publish/pay", "", pay...)
+	}
+	u.follow("pay", pay...)
+	u.do(200, "POST /v1/publish/web", "to all", web...)
+	for _, s := range readers {
+		s.values("to all")
+	}
+}
