@@ -149,8 +149,10 @@ func TestWhoAClientIs(t *testing.T) {
 	}
 	reader := dialAsRole(m, n, nodetest.Stranger)
 	wantCode(t, reader.signIn(m.Token.String()).ErrorCode, nil, nil, "")
-	told = dialAsRole(m, n, nodetest.Stranger).signIn(m.Token.String())
-	wantCode(t, told.ErrorCode, told.ErrorMessage, kerr.SaslAuthenticationFailed, "quota")
+	c = dialAsRole(m, n, nodetest.Stranger) // beyond the quota. After any SASL error, it would not try again
+	askRaw[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+	c.send(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte(message)})
+	c.ended()
 
 	// A revoked token ends a fetch that waits, and then the connection.
 	req := fetchRequest("orders", 1)
@@ -165,4 +167,16 @@ func TestWhoAClientIs(t *testing.T) {
 	wantCode(t, receiveRaw[*kmsg.FetchResponse](reader, req).Topics[0].Partitions[0].ErrorCode, nil, kerr.TopicAuthorizationFailed, "")
 	reader.send(&kmsg.MetadataRequest{})
 	reader.ended()
+}
+
+func TestConnectionsOfAClientHaveOneShare(t *testing.T) {
+	t.Parallel()
+	ca := nodetest.NewCA(t)
+	n := nodetest.StartSecure(t, ca, withDoor, func(c *env.Config) { c.FrameTimeout = time.Second })
+	m := nodetest.NewMatrixOf(t, ca, n)
+	others := n.Memory.Transit.Open().For(string(nodetest.Publisher))
+	defer others.Close()
+	others.Add(n.Memory.Transit.Limit() / 8 * 7)
+	large := batchOf(kmsg.Record{Value: make([]byte, 16<<10)})
+	dialAsRole(m, n, nodetest.Publisher).refuses("orders", large, kerr.RequestTimedOut, "memory.limit")
 }

@@ -23,10 +23,21 @@ func (c *conn) admit(key kmsg.Key) error {
 	if err == nil && c.client == nil {
 		err = c.enter()
 	}
-	if err != nil {
-		return refused(kerr.SaslAuthenticationFailed, "%s", c.door.WireError(err).Message)
+	return c.loginError(err)
+}
+
+// loginError returns the refusal for an error of a login, or nil. If a later login can succeed, it closes the
+// connection: clients give up after any SASL error, but reconnect if they get no response.
+func (c *conn) loginError(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	told := c.door.WireError(err)
+	if told.Retriable() {
+		c.hangUp()
+		return refused(kerr.BrokerNotAvailable, "%s", told.Message)
+	}
+	return refused(kerr.SaslAuthenticationFailed, "%s", told.Message)
 }
 
 // valid returns an error if the client has not shown who it is, or if its token or certificate is revoked or has expired.
@@ -47,6 +58,7 @@ func (c *conn) enter() error {
 	c.leave()
 	c.caller = c.door.engine.As(c.id)
 	c.meter = c.caller.Meter()
+	c.account.For(c.id.Name)
 	end, err := c.meter.Open(auth.Connections)
 	if err != nil {
 		return err

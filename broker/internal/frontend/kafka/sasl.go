@@ -6,8 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // saslStep is how far a connection is with SASL.
@@ -74,12 +72,5 @@ func (c *conn) plain(message []byte) error {
 	if err == nil {
 		err = c.enter()
 	}
-	if err == nil {
-		return nil
-	}
-	told := c.door.WireError(err)
-	if told.Bits&wire.ErrorRetriable != 0 {
-		c.hangUp() // clients give up after any error of SASL, but connect again if they get no answer
-	}
-	return refused(kerr.SaslAuthenticationFailed, "%s", told.Message)
+	return c.loginError(err)
 }
