@@ -356,3 +356,24 @@ func TestRightsToGroups(t *testing.T) {
 		return strings.Contains(string(lines), `removes consumer \"books\" from partitions [0]`)
 	})
 }
+
+func TestLargestGroupSyncsOnASmallNode(t *testing.T) {
+	t.Parallel()
+	n := loneNode(t, func(c *env.Config) { c.MemoryLimit = 768 << 20 })
+	groupTopic(t, n, "orders", 1)
+	other := kmsg.SyncGroupRequestGroupAssignment{MemberID: strings.Repeat("m", 90), MemberAssignment: make([]byte, 100)}
+	other.UnknownTags.Set(7, []byte("tag"))
+	g, c := dialGroup(t, n, "large"), dialRaw(t, n)
+	g.is(g.beginJoin("orders")().ErrorCode, nil)
+	req := &kmsg.SyncGroupRequest{Group: g.group, MemberID: g.member, Generation: g.generation}
+	req.GroupAssignment = append(slices.Repeat([]kmsg.SyncGroupRequestGroupAssignment{other}, 4095),
+		kmsg.SyncGroupRequestGroupAssignment{MemberID: g.member, MemberAssignment: []byte("mine")})
+	for _, req.Version = range []int16{5, 4, 3, 0} {
+		if got := askRaw[*kmsg.SyncGroupResponse](c, req); string(got.MemberAssignment) != "mine" {
+			t.Errorf("version %d: %+v", req.Version, got)
+		}
+	}
+	req.GroupAssignment = append(req.GroupAssignment, other)
+	c.send(req)
+	c.ended()
+}

@@ -58,7 +58,7 @@ func serves[Q kmsg.Request, A kmsg.Response](oldest, newest int16, serve func(*c
 const (
 	// mostProduce is the size of the largest Produce request, as in Kafka. The door holds only one of its batches at a time.
 	mostProduce = 100 << 20
-	// mostRequest is the size of any other request at most. It is less in a node with little memory.
+	// mostRequest is the size of any other request at most. Except for SyncGroup, it is less with little memory.
 	mostRequest = 1 << 20
 	// smallRequest is the size up to which a request needs no room to be decoded. An unknown client may send no larger one.
 	smallRequest = 4 << 10
@@ -119,9 +119,12 @@ func tooLarge(size, most int) error {
 
 // decode reads the rest of a request into req.
 func (c *conn) decode(f *frame, req kmsg.Request) error {
-	most := smallRequest
+	most, factor, read := smallRequest, growth, req.ReadFrom
+	if sync, is := req.(*kmsg.SyncGroupRequest); is {
+		factor, read = 1, func(body []byte) error { return readSyncGroup(sync, body) }
+	}
 	if c.client != nil {
-		most = int(min(mostRequest, c.door.Memory.Transit.Limit()/2/growth))
+		most = int(min(mostRequest, c.door.Memory.Transit.Limit()/2/int64(factor)))
 	}
 	size := f.left
 	switch {
@@ -135,9 +138,9 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 	}
 	body := f.fill(make([]byte, size))
 	if size > smallRequest && f.err == nil { // only now, or a client that sends slowly would hold this much
-		f.err = c.take(size * growth)
+		f.err = c.take(size * factor)
 	}
-	if f.err == nil && req.ReadFrom(body) != nil {
+	if f.err == nil && read(body) != nil {
 		f.malformed("it is no " + kmsg.NameForKey(req.Key()))
 	}
 	if f.err == nil {

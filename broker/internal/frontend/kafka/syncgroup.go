@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
@@ -24,4 +26,38 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	if resp.ErrorCode = c.memberCode(err); err == nil {
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 	}
+}
+
+// readSyncGroup is req.ReadFrom with little memory: it drops tags, and limits the number of assignments. So the leader
+// of the largest group can send its request to a small node.
+func readSyncGroup(req *kmsg.SyncGroupRequest, body []byte) error {
+	r := &kbin.Reader{Src: body}
+	text, nullable, data, length, skipTags := r.String, r.NullableString, r.Bytes, r.ArrayLen, func() {}
+	if req.IsFlexible() {
+		text, nullable, data, length = r.CompactString, r.CompactNullableString, r.CompactBytes, r.CompactArrayLen
+		skipTags = func() {
+			for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
+				r.Uvarint()
+				r.Span(int(r.Uvarint()))
+			}
+		}
+	}
+	req.Group, req.Generation, req.MemberID = text(), r.Int32(), text()
+	if req.Version >= 3 {
+		req.InstanceID = nullable()
+	}
+	if req.Version >= 5 {
+		req.ProtocolType, req.Protocol = nullable(), nullable()
+	}
+	count := max(length(), 0)
+	if count > coordinator.MaxMembers {
+		return kerr.GroupMaxSizeReached
+	}
+	req.GroupAssignment = make([]kmsg.SyncGroupRequestGroupAssignment, count)
+	for i := range req.GroupAssignment {
+		req.GroupAssignment[i] = kmsg.SyncGroupRequestGroupAssignment{MemberID: text(), MemberAssignment: data()}
+		skipTags()
+	}
+	skipTags()
+	return r.Complete()
 }
