@@ -53,6 +53,9 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 		if we.Message == "" {
 			we.Message = err.Error()
 		}
+		if e.Retriable {
+			we.Bits = wire.ErrorRetriable
+		}
 	}
 	switch {
 	case ok:
@@ -83,10 +86,19 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 			code = 503
 		}
 	}
-	if number == 10077 { // a message could not be stored, for example because the disk is almost full
+	if number == 10077 && !neverStored(we) { // a message could not be stored, for example because the disk is almost full
 		code = 503
 	}
 	return &Error{code, number, fmt.Sprintf("%s (%s)", we.Message, explain.Wire(uint16(we.Code)))}
+}
+
+// neverStored reports whether a retry of a refused message gets the same error.
+func neverStored(we *wire.Error) bool {
+	switch we.Code {
+	case wire.CodeAuth, wire.CodeDenied, wire.CodeTooLarge, wire.CodeMalformed, wire.CodeBadName, wire.CodeDataLoss:
+		return !we.Retriable()
+	}
+	return wire.IsNeverDue(we)
 }
 
 var ErrNoStream = Refuse(404, 10059, "stream not found")
