@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -215,6 +216,38 @@ var rates = map[string]func(m *team){
 			}
 		})
 	},
+	"NATS pays only for what is stored or delivered": func(m *team) {
+		subject := m.name + ".atomic"
+		create := fmt.Appendf(nil, `{"name":"%s-atomic","subjects":[%q],"allow_atomic":true}`, m.name, subject)
+		must(must(m.nats(0))(m.t).Request("$JS.API.STREAM.CREATE."+m.name+"-atomic", create, Patience))(m.t)
+		must(m.jetStream(0).Publish(subject, nil, nats.MsgId("first")))(m.t)
+		m.limit(auth.Amounts{auth.PublishBytes: 1}) // one message takes hours to pay for
+		send := func(c *nats.Conn, h nats.Header) []byte {
+			return must(c.RequestMsg(&nats.Msg{Subject: subject, Header: h, Data: value}, Patience))(m.t).Data
+		}
+		owes := func(at int) bool { return m.nodes[at].Usage.Meter("of-"+m.name).Delay(quota.Store) > 0 }
+		duplicate := nats.Header{nats.MsgIdHdr: {"first"}}
+		for at := range m.nodes {
+			c := must(m.nats(at))(m.t)
+			for _, h := range []nats.Header{
+				duplicate, {nats.ExpectedStreamHdr: {"other"}}, {nats.ExpectedLastSeqHdr: {"7"}}, {nats.ExpectedLastSubjSeqHdr: {"7"}},
+			} {
+				if answer := send(c, h); owes(at) {
+					m.t.Fatalf("node %d charges for %s", at+1, answer)
+				}
+			}
+			if answer := send(c, nats.Header{"Nats-Batch-Id": {"b"}, "Nats-Batch-Sequence": {"1"}}); !owes(at) {
+				m.t.Fatalf("node %d does not charge for an open batch: %s", at+1, answer)
+			}
+			c.Close()
+			Eventually(m.t, "the node refunds an abandoned batch", func() bool { return !owes(at) })
+		}
+		c := must(m.nats(0))(m.t)
+		must(c.SubscribeSync(subject))(m.t)
+		if send(c, duplicate); !owes(0) {
+			m.t.Error("a duplicate that a subscriber gets is free")
+		}
+	},
 	"NATS passes on": func(m *team) {
 		c := must(m.nats(1))(m.t)
 		sub := must(c.SubscribeSync(m.name + ".plain"))(m.t)
@@ -384,6 +417,9 @@ var counts = map[string]func(m *team){
 		m.limit(auth.Amounts{auth.Connections: 2})
 		_, err := m.native(0)
 		m.refused("native", err, auth.Connections)
+		if e, is := errors.AsType[*client.Error](err); !is || !e.Retriable || e.RetryAfter == 0 {
+			m.t.Errorf("native: %v is not retriable", err)
+		}
 		_, err = m.nats(0)
 		m.refused("NATS", err, auth.Connections)
 		m.refused("gRPC", m.produce(m.grpc(0), nil), auth.Connections)
@@ -401,7 +437,11 @@ var counts = map[string]func(m *team){
 			must(c.SubscribeSync(m.subject()))(m.t)
 			must(c.SubscribeSync(m.subject()))(m.t)
 			_ = c.FlushTimeout(Patience)
-			m.refused("NATS", c.LastError(), auth.Subscriptions)
+			if err := c.LastError(); !errors.Is(err, nats.ErrMaxSubscriptionsExceeded) || !c.IsConnected() {
+				m.t.Errorf("NATS: got %v, want the error for too many subscriptions on an open connection", err)
+			}
+			raw := ConnectNATS(m.t, m.nodes[at], "", NatsTLS(m.t, m.certs)) // nats.go drops the reason
+			m.refused("NATS", errors.New(raw.Line()), auth.Subscriptions)
 			conns = append(conns, c)
 		}
 		c := must(m.native(0))(m.t)

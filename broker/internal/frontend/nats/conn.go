@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -39,6 +40,8 @@ type conn struct {
 	// Only the reading goroutine uses these.
 	usual     int  // size of the buffer between large messages
 	crowded   bool // the last message to a stream found no room
+	full      bool // a subscription has found no room
+	closing   bool // a subscription has ended the connection
 	options   protocol.Options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
@@ -84,7 +87,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
-	c.batches.Memory = c.transit
+	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.Batch) { c.refund(b.Charged, b.ChargedBytes, false) }
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
@@ -316,18 +319,17 @@ func (c *conn) end() {
 	c.mu.Unlock()
 	for _, s := range subs {
 		c.server.drop(s)
-		c.state.Add(-s.size())
-		s.uncount()
+		c.release(s)
 	}
 	c.countUnserved(0)
 	c.eachLink((*link).finish)
 	for range cap(c.calls) { // requests that still run may use the publisher
 		c.calls <- struct{}{}
 	}
-	if c.publishes != nil {
-		c.awaitStored(lastAnswers)
-		c.publishes.Release()
-	}
+	c.awaitStored(lastAnswers)
+	c.naming.Lock()
+	defer c.naming.Unlock()
+	c.releasePublisherLocked()
 }
 
 // fatal tells the client why the connection ends.

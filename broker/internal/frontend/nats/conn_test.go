@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // fakeNode is a node without streams.
@@ -56,6 +57,9 @@ func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<
 func (n *fakeNode) Closed(c Cause)           { n.closed <- c }
 func (n *fakeNode) Secure() bool             { return n.secure }
 func (n *fakeNode) Identify(_ context.Context, id *auth.Identity, token string) error {
+	if token == "unchecked" {
+		return errLater
+	}
 	if token != "right" {
 		return errors.New("unknown")
 	}
@@ -303,5 +307,27 @@ func TestEndlessInput(t *testing.T) {
 		}
 	case <-time.After(patience):
 		t.Error("the client was not disconnected for what it has left unread")
+	}
+}
+
+var errLater = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, Message: "try again"}
+
+func TestPostponedCheckIsNoViolation(t *testing.T) {
+	s := serve(t, &fakeNode{secure: true, may: func(auth.Action, []string) error { return errLater }})
+	for token, want := range map[string]string{"unchecked": "-ERR 'try again'\r\n", "right": ""} {
+		c := talk(t, s)
+		c.say(`CONNECT {"verbose":false,"pass":"` + token + "\"}\r\nSUB a 1\r\nPING\r\n")
+		if got, _ := c.in.ReadString('\n'); got != want {
+			t.Errorf("%s: got %q, want %q", token, got, want)
+		}
+	}
+}
+
+func TestConnectionForgetsPurgedStreams(t *testing.T) {
+	c := newConn(serve(t, new(fakeNode)), nil, auth.Identity{})
+	defer c.spare.Close()
+	c.capturing.linked = map[uint64]bool{7: true}
+	if c.target([]byte("a")); len(c.capturing.linked) > 0 {
+		t.Error("the connection remembers a stream that the catalog does not have")
 	}
 }

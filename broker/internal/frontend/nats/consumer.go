@@ -51,6 +51,7 @@ type consumer struct {
 	advisories []advisory
 	over       bool
 
+	owned      bool  // see ownAccounts
 	baseBytes  int64 // of the consumer with its settings
 	aheadBytes int64 // of ahead when it was read
 }
@@ -59,7 +60,10 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	c, name := known.Config, s.log.Stream().Name
 	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
-	k.state, k.transit, k.inbox = s.server.consumers.Part(), s.server.memory.Transit.Open(), inbox.New()
+	k.state, k.transit, k.inbox = s.server.memory.State.Open().For(unowned), s.server.memory.Transit.Open(), inbox.New()
+	if known.Maker != nil {
+		k.ownAccounts(known.Maker.Name)
+	}
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
 		k.announce(jsapi.Exhausted(name, c.Name, offset, deliveries), func() { k.ledger.GiveUp(offset) })
 	}

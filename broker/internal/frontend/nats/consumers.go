@@ -109,7 +109,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
-	return s.start(known, state, false, nil)
+	return s.start(nil, known, state, false, nil)
 }
 
 // resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
@@ -122,7 +122,7 @@ func (s *Server) resume(st *cluster.Stream) {
 		return
 	}
 	for _, name := range s.keptIn(log).Unasked() {
-		s.withConsumer(st.Name, name, s.consumers, 0, func(_ *consumer, err error) {
+		s.withConsumer(st.Name, name, s.resuming, 0, func(_ *consumer, err error) {
 			if err != nil {
 				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
 			}
@@ -167,8 +167,8 @@ func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
 }
 
 // start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
-// the cluster first gets its settings.
-func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
+// the cluster first gets its settings. creator is nil if the consumer exists already.
+func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
 	k, timed := newConsumer(s, known), uint64(0)
 	var from uint64
 	if state == nil {
@@ -179,7 +179,10 @@ func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, posit
 	if err == nil && state == nil {
 		timed, err = s.startOffset(k.config)
 	}
-	if err == nil {
+	if err == nil && creator != nil { // its other consumers keep room to deliver
+		k.ownAccounts(creator.identity.Name)
+		err = k.state.TakeShare(k.baseBytes)
+	} else if err == nil {
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
@@ -319,7 +322,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	if state.Kind != wire.KindQueue {
 		return nil, errNameInUse
 	}
-	k, err := s.start(known, state, keep, position)
+	k, err := s.start(q.conn, known, state, keep, position)
 	q.acting().Acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
 	return k, err
 }

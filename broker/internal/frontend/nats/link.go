@@ -242,8 +242,14 @@ func (c *conn) relay(l *link) error {
 			l.mu.Unlock()
 			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "-ERR":
-			if bytes.HasPrefix(line, []byte(protocol.ViolationPrefix)) {
+			if protocol.KeepsConnection(string(line)) {
 				c.say(string(line))
+			}
+		case "REFUND":
+			var messages, size int
+			var delivered bool
+			if _, err := fmt.Sscan(string(rest), &messages, &size, &delivered); err == nil {
+				c.refund(messages, size, delivered)
 			}
 		case "MSG", "HMSG":
 			c.out.AwaitRoom()

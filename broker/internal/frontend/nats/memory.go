@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 )
 
-// About how many bytes the server keeps for what clients ask of it. Package quota decides whether there is room.
+// About how many bytes the server keeps for what clients ask of it. Package memory decides whether there is room.
 const (
 	subscriptionBytes = 512
 	levelBytes        = 384 // of the router, for each token of a filter
@@ -35,6 +35,26 @@ func (p *pull) size() int64 { return int64(workBytes + len(p.reply)) }
 func configSize(c *jsapi.ConsumerConfig) int64 {
 	b, _ := json.Marshal(c) // it was decoded from JSON
 	return int64(jsonFactor * len(b))
+}
+
+// ownAccounts has the memory of the connection count in the share of its client.
+func (c *conn) ownAccounts() {
+	c.state.For(c.identity.Name)
+	c.transit.For(c.identity.Name)
+	c.spare.For(c.identity.Name)
+}
+
+// unowned is the owner of the consumers without a known client. Together they leave room for other uses.
+const unowned = "NATS consumers"
+
+// ownAccounts has the memory of the consumer count in the share of a client, unless it has an owner. The cluster does
+// not store who created a pull consumer. So after a restart, its owner is the first client that pulls.
+func (k *consumer) ownAccounts(name string) {
+	if !k.owned && name != "" {
+		k.owned = true
+		k.state.For(name)
+		k.transit.For(name)
+	}
 }
 
 // takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster

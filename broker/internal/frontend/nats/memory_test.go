@@ -15,7 +15,7 @@ func (c *talker) subscribeLong(count int) (refused int) {
 	for i := range count {
 		c.say(fmt.Sprintf("SUB a%d%s %d\r\nPING\r\n", i, strings.Repeat(".x", 1000), i))
 		for line := c.line(); line != "PONG"; line = c.line() {
-			if !strings.HasPrefix(line, "-ERR 'Permissions Violation for Subscription") || !strings.Contains(line, "memory.limit") {
+			if !strings.HasPrefix(line, "-ERR 'maximum subscriptions exceeded") || !strings.Contains(line, "memory.limit") {
 				c.t.Fatalf("got %q", line)
 			}
 			refused++

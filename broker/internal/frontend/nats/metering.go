@@ -2,6 +2,7 @@ package nats
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -30,15 +31,24 @@ func (c *conn) countConnection() (err error) {
 }
 
 // charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
-func (c *conn) charge(f quota.Flow, o *protocol.Operation) (err error) {
-	m := c.meter
-	if err = m.Await(c.server.ctx, f, c.notSilent); err == nil && f == quota.Store {
-		err = m.MayStore()
-	}
-	if err == nil {
-		m.Charge(f, 1, len(o.Subject)+len(o.Head)+len(o.Data))
-	}
+func (c *conn) charge(f quota.Flow, o *protocol.Operation) error {
+	err := c.meter.Await(c.server.ctx, f, c.notSilent)
+	c.meter.Charge(f, 1, chargedBytes(o))
 	return err
+}
+
+func chargedBytes(o *protocol.Operation) int { return len(o.Subject) + len(o.Head) + len(o.Data) }
+
+// refund undoes the charge for messages that their stream does not store. If they were delivered to subscribers, they
+// still count for the publish rates. On a link, it tells the node of the client; an older node ignores that line.
+func (c *conn) refund(messages, bytes int, delivered bool) {
+	if c.inside && len(c.paced.Meter.Load().Tabs()) > 0 {
+		c.say(fmt.Sprintf("REFUND %d %d %t\r\n", messages, bytes, delivered))
+	}
+	if delivered {
+		c.meter.Charge(quota.Pass, messages, bytes)
+	}
+	c.meter.Charge(quota.Store, -messages, -bytes)
 }
 
 // hasRoom reports whether a consumer may deliver to the client; see outbox.Box.HasRoom. The wait for an ack begins with the delivery, so records must not
@@ -61,13 +71,13 @@ func (c *conn) reserveConsumer(name string) (made func(), err error) {
 // startCounted starts a new consumer. One that the cluster does not keep ends soon after its client, so it counts as a subscription.
 func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *uint64) (*consumer, error) {
 	if keep {
-		return s.start(known, nil, true, position)
+		return s.start(q.conn, known, nil, true, position)
 	}
 	uncount, err := q.server.usage.Meter(q.identity.Name).Open(auth.Subscriptions)
 	if err != nil {
 		return nil, err
 	}
-	k, err := s.start(known, nil, false, position)
+	k, err := s.start(q.conn, known, nil, false, position)
 	if err != nil {
 		uncount()
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -26,7 +27,7 @@ import (
 // publishing is what a connection has for its messages to streams.
 type publishing struct {
 	naming    sync.Mutex     // guards publishes
-	publishes *inside.Client // nil: nobody has needed it
+	publishes *inside.Client // nil while the connection does not need it
 	batches   batches.Collector
 }
 
@@ -62,6 +63,7 @@ func (c *conn) target(subject []byte) *target {
 	}
 	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
 		c.capturing.catalog = now
+		maps.DeleteFunc(c.capturing.linked, func(id uint64, _ bool) bool { return now.Streams[id] == nil })
 		c.forgetTargets()
 	}
 	t, known := c.capturing.known[string(subject)]
@@ -97,6 +99,8 @@ type publication struct {
 	reply     string
 	head      []byte // as the client has sent it
 	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
+	delivered bool   // it counts for the publish rates even if it is not stored
+	charged   int    // bytes
 	publisher *client.Client
 	stream    *stream        // nil: the node does not look at the stream for this message
 	batch     *batches.Batch // the message commits it, and stands for all its messages; nil: it is alone
@@ -112,11 +116,12 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		c.awaitRoutes()
 	}
 	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
-		conn: c, target: t, reply: string(o.Reply), head: o.Head}
+		conn: c, target: t, reply: string(o.Reply), head: o.Head, charged: chargedBytes(o)}
 	e, err := p.read(o)
-	err = cmp.Or(err, c.charge(quota.Store, o))
+	err = cmp.Or(err, c.charge(quota.Store, o), c.paced.Meter.Load().MayStore()) // refuse refunds the charge
 	if t.passesFirst(o) {
 		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: importnames.PassedHeader})
+		p.delivered = true
 	}
 	if err == nil && c.server.cutOff.Load() {
 		if _, here := c.server.node.Leader(t.stream.ID); !here {
@@ -150,7 +155,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	if !batched { // the native client has a copy of the message
 		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
 		err = c.takeTransit(p.size)
-	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, e, err, time.Now()); p.batch != nil {
+	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
 		p.size, p.ID = p.batch.Held, ""
 	} else if err == nil { // more messages are to come
 		c.send(p.reply, nil, nil)
@@ -171,7 +176,7 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 		messages, expected = p.batch.Messages, p.batch.Expected
 	}
 	var err error
-	if p.publisher, err = c.publisher(); err == nil && looks {
+	if looks {
 		p.stream, err = c.server.openStream(t.stream)
 	}
 	for i := 0; err == nil && t.config.RefusesNew() && i < len(messages); i++ {
@@ -186,6 +191,9 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 		c.awaitStored(checkTime)
 	}
 	c.waiting.Add(1)
+	if err == nil {
+		p.publisher, err = c.publisher()
+	}
 	switch {
 	case err != nil:
 		p.answer(client.Ack{}, err)
@@ -315,8 +323,8 @@ func (p *publication) answer(ack client.Ack, err error) {
 	if has, failed := jsapi.FailedCondition(err); failed {
 		err = jsapi.WrongLast(has)
 	}
-	if ack.Duplicate && p.kept {
-		p.pass()
+	if ack.Duplicate && err == nil {
+		p.notStored(p.kept)
 	}
 	switch {
 	case err != nil:
@@ -336,10 +344,15 @@ func (p *publication) answer(ack client.Ack, err error) {
 	}
 }
 
-// pass gives plain subscribers a message that the stream does not store. Its bytes must still be valid.
-func (p *publication) pass() {
-	if !p.passed {
-		p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value})
+// notStored refunds a message that the stream does not store. With pass, plain subscribers get it, and its bytes must
+// still be valid.
+func (p *publication) notStored(pass bool) {
+	if pass && !p.passed {
+		p.delivered = p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value})
+	}
+	p.conn.refund(1, p.charged, p.delivered)
+	if p.batch != nil {
+		p.conn.batches.Dropped(p.batch)
 	}
 }
 
@@ -351,9 +364,7 @@ func (p *publication) refuse(err error) {
 		return
 	}
 	_, usual := errors.AsType[*jsapi.Error](err)
-	if usual { // it comes while store runs, or after keep
-		p.pass()
-	}
+	p.notStored(usual) // such an error comes while store runs, or after keep
 	if p.reply == "" {
 		if !usual || err == p.target.refuse {
 			p.conn.violates("Publish", p.Subject, e)
@@ -363,7 +374,7 @@ func (p *publication) refuse(err error) {
 	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.stream.Name, e))
 }
 
-// publisher returns the native client that publishes for this connection.
+// publisher returns the native client that publishes for this connection. The caller counts in waiting or in calls.
 func (c *conn) publisher() (*client.Client, error) {
 	c.naming.Lock()
 	defer c.naming.Unlock()
@@ -377,4 +388,23 @@ func (c *conn) publisher() (*client.Client, error) {
 		c.publishes = p
 	}
 	return c.publishes.Client, nil
+}
+
+// releaseIdlePublisher gives the native client back to its pool, which ends it if it stays unused. The next message may
+// get another client. It cannot overtake an earlier one, because none is in flight.
+func (c *conn) releaseIdlePublisher() {
+	if !c.naming.TryLock() { // the native client may be connecting
+		return
+	}
+	defer c.naming.Unlock()
+	if c.waiting.Load() == 0 && len(c.calls) == 0 {
+		c.releasePublisherLocked()
+	}
+}
+
+func (c *conn) releasePublisherLocked() {
+	if c.publishes != nil {
+		c.publishes.Release()
+		c.publishes = nil
+	}
 }

@@ -71,6 +71,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 // wait takes a client that waits for records.
 func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
 	k.used = time.Now()
+	k.ownAccounts(p.conn.identity.Name)
 	switch refusal := k.config.Refuses(r); {
 	case refusal != "":
 		p.end(refusal)

@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 var errReply = errors.New("a reply subject cannot ask anything of JetStream")
@@ -110,4 +111,12 @@ func (c *conn) acting() Caller {
 	c.deciding.Lock()
 	defer c.deciding.Unlock()
 	return c.server.node.As(c.identity)
+}
+
+// retriable returns the error of a check that the node cannot make at present. For any other error, it returns nil.
+func retriable(err error) *wire.Error {
+	if we, is := errors.AsType[*wire.Error](err); is && we.Retriable() {
+		return we
+	}
+	return nil
 }

@@ -9,14 +9,15 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
 // checks their rights, and counts their messages.
 type route struct {
-	ended chan struct{} // closed when the route has ended
-	full  bool          // the log says that subscriptions are left out; only the reading goroutine uses it
+	ended    chan struct{}              // closed when the route has ended
+	accounts map[string]*memory.Account // subscriptions, by the name of the client; only the reading goroutine uses it
 
 	peer discovery.Peer
 
@@ -33,11 +34,25 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route, c.open = &route{ended: make(chan struct{})}, true
-	c.state = s.memory.State.OpenForPeer()
+	c.route, c.open = &route{ended: make(chan struct{}), accounts: make(map[string]*memory.Account)}, true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
 	return c
+}
+
+// take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
+// bytes back.
+func (r *route) take(from *memory.Budget, owner string, bytes int64) error {
+	a := r.accounts[owner]
+	if a == nil {
+		a = from.OpenForPeer().For(owner)
+		r.accounts[owner] = a
+	}
+	err := a.Take(bytes)
+	if a.Held() == 0 {
+		delete(r.accounts, owner)
+	}
+	return err
 }
 
 // routed serves a frame from the other node.

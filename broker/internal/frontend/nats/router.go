@@ -25,6 +25,7 @@ type subscription struct {
 	begins  atomic.Pointer[[]begin] // for records of streams; replaced as a whole
 	noted   atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
 	rights  Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	owner   string                  // on a route: the name of the client
 	told    atomic.Bool             // see withheld
 
 	validBy atomic.Value // the *cluster.Access by which the client's identity was last valid

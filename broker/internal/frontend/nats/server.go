@@ -37,8 +37,8 @@ type Server struct {
 	usage  *quota.Book
 	done   sync.WaitGroup
 
-	memory    *memory.Memory
-	consumers *memory.Account // one for all, so that together they leave room for other clients
+	memory   *memory.Memory
+	resuming *memory.Account // stored consumers that wait for their start
 
 	self  discovery.Self
 	quiet context.Context // ends after ctx, when the consumers have told their clients
@@ -63,7 +63,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
 	s.memory, s.roster, s.usage = node.Shared()
-	s.consumers = s.memory.State.Open()
+	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers = node.Publishers()
 	s.mesh.init(s)
@@ -109,6 +109,7 @@ func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
 	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
 	c.open = c.rights == nil
+	c.ownAccounts()
 	c.paced.Meter.Store(s.usage.Meter(id.Name))
 	c.connected.Store(true)
 	s.run(c)
@@ -154,8 +155,12 @@ func (c *conn) connect(given []byte) error {
 		defer c.deciding.Unlock()
 		if err := c.identify(token); err != nil {
 			c.log.Info("a client is not known", zap.Error(err))
+			if later := retriable(err); later != nil { // clients stop reconnecting after errAuthorization
+				return protocol.Error(later.Message)
+			}
 			return errAuthorization
 		}
+		c.ownAccounts()
 		c.rights = c.server.node.Rights(c.identity)
 		if err := c.countConnection(); err != nil {
 			return err
@@ -255,6 +260,7 @@ func (s *Server) watch() {
 				c.batches.Forget(now.Add(-batches.Patience))
 				c.look(now, &limits)
 				c.recheck()
+				c.releaseIdlePublisher()
 				if s.cutOff.Load() && c.needsStreams() {
 					c.sendAway()
 				}

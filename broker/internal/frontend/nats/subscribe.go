@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -21,7 +22,7 @@ var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", m
 func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	if id := new(auth.Identity); c.route != nil && len(o.Head) > 0 && json.Unmarshal(o.Head, id) == nil {
-		s.rights = c.server.node.Rights(*id)
+		s.rights, s.owner = c.server.node.Rights(*id), id.Name
 	}
 	c.mu.Lock()
 	repeated, count := c.subs[s.sid] != nil, len(c.subs)
@@ -32,25 +33,24 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		return true
 	case !protocol.ValidFilter(s.filter):
 		err = errFilter
-	case count >= mostSubscriptions && c.route == nil:
-		err = errSubscriptions
 	case !protocol.Private(s.filter) && !protocol.ShortInbox(s.filter): // see mayGet
 		err = c.may(auth.Read, "", s.filter)
 	}
-	if err == nil {
-		s.uncount, err = c.meter.Open(auth.Subscriptions)
-	}
-	if err == nil {
-		if err = c.state.Take(s.size()); err != nil {
-			s.uncount()
+	if later := retriable(err); later != nil { // clients repeat a subscription only when they reconnect
+		if !c.closing {
+			c.closing = true
+			time.Sleep(later.RetryAfter) // some reconnect without a pause
+			c.log.Info("connection closed", zap.Error(err))
+			c.hangUp()
 		}
-		if err != nil && c.route != nil && !c.route.full {
-			c.route.full = true
-			c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
-		}
+		return false
 	}
 	if err != nil {
 		c.violates("Subscription", s.filter, err)
+		return false
+	}
+	if err := c.reserve(s, count); err != nil {
+		c.noRoom(err)
 		return false
 	}
 	c.mu.Lock()
@@ -74,6 +74,45 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		c.server.drop(s)
 	}
 	return true
+}
+
+// reserve counts a subscription in the quotas and in memory, until release. The connection has so many others.
+func (c *conn) reserve(s *subscription, others int) (err error) {
+	if c.route != nil {
+		return c.route.take(&c.server.memory.State, s.owner, s.size())
+	}
+	if others >= mostSubscriptions {
+		return errSubscriptions
+	}
+	if s.uncount, err = c.meter.Open(auth.Subscriptions); err == nil {
+		if err = c.state.Take(s.size()); err != nil {
+			s.uncount()
+		}
+	}
+	return err
+}
+
+func (c *conn) release(s *subscription) {
+	if c.route != nil {
+		_ = c.route.take(&c.server.memory.State, s.owner, -s.size())
+		return
+	}
+	c.state.Add(-s.size())
+	s.uncount()
+}
+
+// noRoom refuses a subscription because of a limit. It logs the first one, because nats.go drops the reason.
+func (c *conn) noRoom(err error) {
+	switch {
+	case c.full:
+	case c.route != nil:
+		c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
+	default:
+		c.log.Info("a subscription is refused", zap.Error(err))
+	}
+	if c.full = true; c.route == nil {
+		c.say(protocol.NoRoom(err.Error()))
+	}
 }
 
 // awaitRoutes waits until the other nodes know the subscriptions of the client.
@@ -111,8 +150,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	c.mu.Unlock()
 	if known {
 		c.server.drop(s)
-		c.state.Add(-s.size())
-		s.uncount()
+		c.release(s)
 		c.eachLink(func(l *link) { l.forget(s) })
 	}
 }

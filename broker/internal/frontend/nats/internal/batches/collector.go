@@ -56,6 +56,8 @@ var (
 type Collector struct {
 	// Memory counts the messages.
 	Memory *memory.Account
+	// Dropped is called for each batch that ends without a commit.
+	Dropped func(*Batch)
 
 	mu   sync.Mutex
 	open map[key]*Batch
@@ -72,6 +74,8 @@ type Batch struct {
 	Messages []client.Message
 	Expected []jsapi.Expectations // of the messages that expect something
 	Held     int64                // bytes in Collector.Memory; after the commit, the caller gives them back
+
+	Charged, ChargedBytes int // what the client has paid for the messages before the commit
 
 	bytes    int
 	subjects map[string]bool
@@ -90,7 +94,7 @@ func Has(headers []client.Header) bool {
 // the stream would refuse the message by itself. Publishers seldom wait for an answer before the commit, so the commit gets that error.
 //
 // After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
-func (c *Collector) Add(stream uint64, m client.Message, e jsapi.Expectations, refusal error, now time.Time) (*Batch, error) {
+func (c *Collector) Add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error, now time.Time) (*Batch, error) {
 	id, _ := protocol.HeaderOf(m.Headers, idHeader)
 	number, _ := protocol.HeaderOf(m.Headers, sequenceHeader)
 	commit, commits := protocol.HeaderOf(m.Headers, commitHeader)
@@ -132,7 +136,7 @@ func (c *Collector) Add(stream uint64, m client.Message, e jsapi.Expectations, r
 	}
 	switch {
 	case err != nil:
-		c.Memory.Add(-b.Held)
+		c.drop(b)
 		return nil, err
 	case commits:
 		return b, nil
@@ -140,7 +144,13 @@ func (c *Collector) Add(stream uint64, m client.Message, e jsapi.Expectations, r
 		c.open = make(map[key]*Batch)
 	}
 	c.open[k], b.heard = b, now
+	b.Charged, b.ChargedBytes = b.Charged+1, b.ChargedBytes+chargedBytes
 	return nil, nil
+}
+
+func (c *Collector) drop(b *Batch) {
+	c.Memory.Add(-b.Held)
+	c.Dropped(b)
 }
 
 // add appends a copy of a message. If the commit will fail, it only counts the message.
@@ -198,7 +208,7 @@ func (c *Collector) Forget(before time.Time) {
 	for k, b := range c.open {
 		if !b.heard.After(before) {
 			delete(c.open, k)
-			c.Memory.Add(-b.Held)
+			c.drop(b)
 		}
 	}
 }

@@ -13,13 +13,13 @@ import (
 
 // Batches without a commit hold a bounded amount of memory, and only for a while.
 func TestAbandonedBatches(t *testing.T) {
-	c := Collector{Memory: memory.New(1 << 30).Transit.Open()}
+	c := Collector{Memory: memory.New(1 << 30).Transit.Open(), Dropped: func(*Batch) {}}
 	began := time.Unix(1e9, 0)
 	add := func(id, sequence, size int, after time.Duration, more ...client.Header) (number int) {
 		t.Helper()
 		m := client.Message{Subject: "a", Value: make([]byte, size), Headers: append(more,
 			client.Header{Name: idHeader, Value: []byte(strconv.Itoa(id))}, client.Header{Name: sequenceHeader, Value: []byte(strconv.Itoa(sequence))})}
-		_, err := c.Add(1, m, jsapi.Expectations{}, nil, began.Add(after))
+		_, err := c.Add(1, m, 0, jsapi.Expectations{}, nil, began.Add(after))
 		if e, refused := errors.AsType[*jsapi.Error](err); refused {
 			return e.Number
 		} else if err != nil {
