@@ -55,7 +55,7 @@ func TestClusterMemoryOfPulls(t *testing.T) {
 	inbox := nats.NewInbox() + strings.Repeat("x", 3000)
 	sub, err := nc.SubscribeSync(inbox)
 	must(t, err)
-	for range 2000 {
+	for range 4000 { // more than the whole budget
 		must(t, nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.orders.c", inbox, nil))
 	}
 	msg, err := sub.NextMsg(patience)
