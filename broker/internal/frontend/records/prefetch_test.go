@@ -80,7 +80,7 @@ func TestPausedReaderLearnsOfGaps(t *testing.T) {
 		"OFFSET_RANGE": func(n *node.Node) {
 			st := n.Catalog.State().Stream("a")
 			DeleteBelow(t, n, st.ID, 1)
-			Eventually(t, "the record is gone", func() bool { return ReplicaOn(t, n, st).Start() == 1 })
+			Eventually(t, "the record is gone", func() bool { return ReplicaOn(t, n, st).Raft.Log().Bounds().Start == 1 })
 		},
 		"UNKNOWN_STREAM": func(n *node.Node) {
 			if _, err := Operator(n).DeleteStream(t.Context(), "a", false); err != nil {
