@@ -3,7 +3,6 @@ package mirror
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -53,8 +52,8 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 	return nil
 }
 
-// findCommonRecord looks for an offset that both sides know, the newest first. It returns ErrAnew if there is none, or
-// if they have different records there.
+// findCommonRecord looks for the newest offset that both sides know. It returns ErrAnew if there is none, or
+// if any records that it compares differ.
 func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 	ranges, _, err := c.Target.ranges(ctx, c.target)
 	if err != nil {
@@ -62,34 +61,33 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 	}
 	source := st.Ranges[0]
 	if source.End > 0 && source.End <= c.at { // the source knows the time of its last message even after removing it
-		if ours, err := c.copyAt(ctx, source.End-1); err != nil || ours != nil && ours.Time == st.LastTime {
+		switch ours, err := c.copyAt(ctx, source.End-1); {
+		case err != nil || ours != nil && ours.Time == st.LastTime:
 			return err
+		case ours != nil && ours.Time < st.LastTime: // an earlier time may be that of the last message that is left
+			return ErrAnew
 		}
 	}
 	start, end := max(source.Start, ranges[0].Start), min(source.End, c.at)
 	for width := uint64(1); start < end; width *= 2 {
-		from := end - min(width, end-start)
+		from, found := end-min(width, end-start), false
 		err := eachRecord(offsets.Set{{Start: from, End: end}}, c.sourceReader(ctx, st), func(offset uint64, theirs *wire.Record) error {
 			switch ours, err := c.copyAt(ctx, offset); {
 			case err != nil || ours == nil:
 				return err
 			case ours.Time == theirs.Time && bytes.Equal(ours.Subject, theirs.Subject) && bytes.Equal(ours.Value, theirs.Value):
-				return errFound
+				found = true // a later record can still differ
+				return nil
 			}
 			return ErrAnew
 		})
-		if errors.Is(err, errFound) {
-			return nil
-		} else if err != nil {
+		if err != nil || found {
 			return err
 		}
 		end = from
 	}
 	return fmt.Errorf("%w, as far as the mirror can tell: it has another creation time, and none of the copied messages", ErrAnew)
 }
-
-// errFound ends a search early.
-var errFound = errors.New("found")
 
 // copyAt returns the record of the target at an offset, or nil.
 func (c *copier) copyAt(ctx context.Context, offset uint64) (found *wire.Record, err error) {

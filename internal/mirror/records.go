@@ -46,17 +46,22 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	if c.at == 0 {
 		start = c.want.Start
 	}
-	if c.at < c.want.Start && !m.source.Consumed && (c.at > 0 || !m.fresh) {
-		m.note(fmt.Sprint("gap ", number), "the source has removed offsets %d to %d of partition %d before the mirror could copy them; later gaps of this kind are not reported",
-			c.at, c.want.Start-1, number)
+	continues := !m.source.Consumed && (c.at > 0 || !m.fresh)
+	if continues {
+		c.noteGap(c.want.Start)
 	}
-	for c.at < c.want.End {
+	for began := c.at; c.at < c.want.End; {
 		var runs []wire.Run
 		from, next := max(c.at, c.want.Start), c.want.End
 		if from < next {
 			var err error
 			if runs, next, err = m.Source.Read(ctx, m.source, number, from, next); err != nil {
 				return atSource(err)
+			}
+		}
+		if continues && c.at == began {
+			if err := c.checkGap(ctx, runs, next); err != nil {
+				return err
 			}
 		}
 		before := c.at
@@ -68,6 +73,30 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 		}
 	}
 	return nil
+}
+
+// noteGap tells the user if the source starts after the end of the target.
+func (c *copier) noteGap(start uint64) {
+	if c.at < start {
+		c.note(fmt.Sprint("gap ", c.number), "the source has removed offsets %d to %d of partition %d "+
+			"before the mirror could copy them; later gaps of this kind are not reported", c.at, start-1, c.number)
+	}
+}
+
+// checkGap calls noteGap if a read has skipped offsets that the source seemed to have. The NATS port of a Tidewire node
+// may know only a lower bound of the start until it has served that read.
+func (c *copier) checkGap(ctx context.Context, runs []wire.Run, next uint64) error {
+	if len(runs) > 0 {
+		next = runs[0].Base
+	}
+	if c.source.JetStream == nil || next <= max(c.at, c.want.Start) {
+		return nil
+	}
+	now, err := c.Source.Describe(ctx)
+	if err == nil {
+		c.noteGap(min(now.Ranges[0].Start, next))
+	}
+	return atSource(err)
 }
 
 // check asks the target where it ends, and compares its last batch with that of the source, if both still have it.

@@ -16,7 +16,8 @@ import (
 type redating struct {
 	net.Listener
 	on      atomic.Bool
-	answers atomic.Int64 // that it has changed
+	answers atomic.Int64                             // that it has changed
+	edit    atomic.Pointer[func(line string) string] // changes more, and keeps the length
 }
 
 func newRedating(t *testing.T, address string) *redating {
@@ -45,6 +46,9 @@ func (r *redating) serve(client net.Conn, address string) {
 			line = bytes.ReplaceAll(line, created, []byte(`"created":"21`))
 			r.answers.Add(1)
 		}
+		if edit := r.edit.Load(); edit != nil {
+			line = []byte((*edit)(string(line)))
+		}
 		_, _ = client.Write(line)
 	}
 }
@@ -62,6 +66,9 @@ func TestClusterMirrorOrigin(t *testing.T) {
 		{"emptied", "pub", "purge", 0, 10},
 		{"nothing-copied", "", "pub", 0, 10},
 		{"no-evidence", "pub", "purge pub", 1, 10},
+		{"diverged", "pub", "pub drop-10 change-9", 1, 10},
+		{"diverged-and-removed", "pub", "drop-10 change-last", 1, 10},
+		{"last-removed", "pub", "drop-10", 0, 10},
 		{"new-and-empty", "pub", "recreate", 1, 10},
 		{"new-and-equal", "pub", "recreate pub", 1, 10},
 		{"new-and-longer", "pub", "recreate pub pub", 1, 10},
@@ -83,6 +90,17 @@ func TestClusterMirrorOrigin(t *testing.T) {
 					for sequence := uint64(3); sequence <= 10; sequence++ {
 						must(t, source.DeleteMsg(ctx, sequence))
 					}
+				case "drop-10":
+					must(t, source.DeleteMsg(ctx, 10))
+				case "change-9":
+					relay.edit.Store(new(func(line string) string {
+						if !strings.Contains(line, `"seq":9,`) {
+							return line
+						}
+						return strings.Replace(line, `"time":"20`, `"time":"21`, 1)
+					}))
+				case "change-last":
+					relay.edit.Store(new(strings.NewReplacer(`"last_ts":"20`, `"last_ts":"21`).Replace))
 				case "recreate":
 					must(t, m.from.DeleteStream(ctx, x.name))
 					_, err := m.from.CreateStream(ctx, config)
@@ -125,4 +143,30 @@ func TestClusterMirrorOriginWhileRunning(t *testing.T) {
 	must(t, err)
 	m.publish("JOBS", 30)
 	m.ends(c, 1, "made anew")
+}
+
+// If first_seq is only a lower bound until the first read, the mirror copies all messages and reports those it missed.
+func TestClusterMirrorLowFirstSequence(t *testing.T) {
+	m, ctx := newMoving(t, 1), limited(t)
+	relay := newRedating(t, m.old.nodes[0].address)
+	source, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: "LOW"})
+	must(t, err)
+	command := "tidewire mirror --once LOW --to new:7420 --from nats://" + relay.Addr().String()
+	m.publish("LOW", 2)
+	m.ends(m.start(command), 0, "")
+	m.publish("LOW", 8)
+	must(t, source.Purge(ctx, jetstream.WithPurgeSequence(6)))
+	var read atomic.Bool
+	relay.edit.Store(new(func(line string) string {
+		if read.CompareAndSwap(false, strings.Contains(line, "stream_msg_get_response")); read.Load() {
+			return line
+		}
+		return strings.Replace(line, `"first_seq":6`, `"first_seq":1`, 1)
+	}))
+	m.ends(m.start(command), 0, "removed offsets 2 to 4")
+	target, err := m.to.Stream(ctx, "LOW")
+	must(t, err)
+	if got := target.CachedInfo().State; got.Msgs != 7 || got.LastSeq != 10 {
+		t.Errorf("the target has %+v", got)
+	}
 }
