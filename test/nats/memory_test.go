@@ -85,7 +85,7 @@ func TestClusterMemoryOfMessages(t *testing.T) {
 	}
 }
 
-// A stream with too many subjects cannot be read, and other streams still can.
+// A stream with too many subjects cannot be read from its start. Its end and other streams still can.
 func TestClusterMemoryOfSubjects(t *testing.T) {
 	nc, js, orders := smallNode(t)
 	ctx := limited(t)
@@ -94,8 +94,12 @@ func TestClusterMemoryOfSubjects(t *testing.T) {
 	}
 	_, err := js.Publish(ctx, "orders.last", nil)
 	must(t, err)
-	_, err = orders.GetLastMsgForSubject(ctx, "orders.last")
+	_, err = orders.GetLastMsgForSubject(ctx, fmt.Sprintf("orders.%0200d", 0))
 	wantFull(t, err)
+	_, err = js.Publish(ctx, "orders.later", nil)
+	must(t, err)
+	_, err = orders.GetLastMsgForSubject(ctx, "orders.last")
+	must(t, err)
 	other, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "other"})
 	must(t, err)
 	_, err = js.Publish(ctx, "other", nil)

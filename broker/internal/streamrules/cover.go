@@ -1,9 +1,12 @@
 package streamrules
 
 import (
+	"errors"
 	"math"
 	"slices"
+	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/internal/offsets"
 )
@@ -38,33 +41,90 @@ func (s *Stream) Near(from uint64) bool {
 // Cover extends the index back to an offset. The errors are those of Look.
 //
 // The rules apply in the order of the log, so it reads from there to the end into a second Stream, a build. Meanwhile
-// the index keeps serving. After an error, the next call continues the build.
+// the index keeps serving. After an error of the log, the next call continues the build.
 func (s *Stream) Cover(from uint64) error {
 	for {
 		r, _, ok := s.missing(from)
 		if !ok {
 			return nil
 		}
-		b := s.buildFor(r)
-		if err := s.finish(b); err != nil && (!b.closed.Load() || s.closed.Load()) { // otherwise another caller was faster
+		b, err := s.buildFor(r)
+		if err != nil {
+			return err
+		}
+		switch err := s.finish(b); {
+		case isFull(err):
+			return s.coverAlone(from)
+		case err != nil && (!b.closed.Load() || s.closed.Load()): // otherwise another caller has closed the build
 			return err
 		}
 		s.closeBuilds(s.from.Load())
 	}
 }
 
-// CoverLast extends the index back to the newest record that matches one of the filters.
-func (s *Stream) CoverLast(filters []string) error {
-	for back := uint64(1); ; back *= 16 {
-		_, end, _ := s.log.Bounds()
-		found := false
-		if back > End/16 {
-			back = end
-		}
-		err := s.LookFrom(end-min(end, back), func(x *subjectindex.Index) {
-			_, found = x.Newest(subjectindex.NewSelection(filters...))
+func isFull(err error) bool {
+	_, full := errors.AsType[*memory.FullError](err)
+	return full
+}
+
+// coverAlone is Cover with the least memory. It ends all builds, reads no more than it has to, and does not count the
+// index that it replaces. It leaves no build behind, since that would take the memory of running consumers.
+func (s *Stream) coverAlone(from uint64) error {
+	s.alone.Lock()
+	defer s.alone.Unlock()
+	s.closeBuilds(0)
+	r, _, ok := s.missing(from)
+	if !ok {
+		return nil
+	}
+	began, _ := s.log.Now()
+	if s.refused.applies(r, began) {
+		return s.refused.err
+	}
+	b := open(s.log, s.budget, r.Start)
+	s.Mu.Lock()
+	b.replaces, s.builds = s.memory, append(s.builds, b)
+	s.Mu.Unlock()
+	defer s.closeBuilds(0)
+	err := s.finish(b)
+	if now, _ := s.log.Now(); isFull(err) {
+		s.refused = refusal{err: err, from: r.Start, at: now, pause: min(refusalFactor*now.Sub(began), longestRefusal)}
+	}
+	return err
+}
+
+// refusal is a build that did not fit. Callers that retry get its error for a while, so that they do not keep the node
+// reading.
+type refusal struct {
+	err   error
+	from  uint64
+	at    time.Time
+	pause time.Duration
+}
+
+const (
+	refusalFactor  = 20 // a refusal lasts so many times as long as its build took
+	longestRefusal = time.Minute
+)
+
+func (f *refusal) applies(r offsets.Range, now time.Time) bool {
+	return r.Start <= f.from && now.Sub(f.at).Abs() < f.pause
+}
+
+// LookLast is Look for a caller that needs no record before the newest one that matches a filter. f may be nil.
+func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
+	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
+		enough := false
+		err := s.LookFrom(from, func(x *subjectindex.Index) {
+			if enough = x.From == 0 || len(filters) == 1 && x.ByName[filters[0]] != 0; !enough {
+				_, enough = x.Newest(subjectindex.NewSelection(filters...))
+			}
+			if enough && f != nil { // under the same lock, because the record can go at any time
+				f(x)
+			}
+			from = x.Next - min(x.Next, back)
 		})
-		if err != nil || found || s.from.Load() == 0 {
+		if err != nil || enough {
 			return err
 		}
 	}
@@ -72,19 +132,24 @@ func (s *Stream) CoverLast(filters []string) error {
 
 // buildFor returns a build that reads a range, and at most as much again. A new one reads a quarter more, so that any
 // number of consumers with rising lags together read the log only a few times.
-func (s *Stream) buildFor(r offsets.Range) *Stream {
+func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
+	s.alone.Lock()
+	defer s.alone.Unlock()
+	if now, _ := s.log.Now(); s.refused.applies(r, now) {
+		return nil, s.refused.err
+	}
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	start, _, _ := s.log.Bounds()
 	lag := r.End - r.Start
 	for _, b := range s.builds {
 		if from := b.from.Load(); from <= r.Start && r.Start-min(max(from, start), r.Start) <= lag {
-			return b
+			return b, nil
 		}
 	}
 	b := open(s.log, s.budget, r.Start-min(r.Start, lag/4))
 	s.builds = append(s.builds, b)
-	return b
+	return b, nil
 }
 
 // closeBuilds closes the builds that begin at an offset or later.
@@ -108,6 +173,9 @@ func (s *Stream) closeBuilds(from uint64) {
 func (s *Stream) finish(b *Stream) error {
 	b.reading.Lock()
 	defer b.reading.Unlock()
+	if s.from.Load() <= b.from.Load() { // the index has grown while the caller waited
+		return nil
+	}
 	for range 2 { // the second round reads what has come during the first
 		m, err := s.present()
 		if err == nil {
@@ -133,7 +201,9 @@ func (s *Stream) finish(b *Stream) error {
 	defer s.Mu.Unlock()
 	s.Index.Replace(b.Index)
 	b.counted, b.due, b.lastTime = max(b.counted, s.counted), b.due || s.due, max(b.lastTime, s.lastTime)
-	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader and memory
+	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader
+	b.memory.Close()
+	s.memory.Set(s.charge())
 	s.Deleting.CompareAndSwap(false, b.Deleting.Load())
 	s.from.Store(s.Index.From)
 	b.closed.Store(true)

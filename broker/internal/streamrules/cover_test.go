@@ -25,6 +25,9 @@ type memoryLog struct {
 	subjects []string // empty: removed
 	watchers []func(offsets.Set)
 	start    uint64
+	gaps     bool
+	waited   time.Duration
+	onBounds func()
 	reads    atomic.Int64
 	before   func(offset uint64) error // is called for each read
 }
@@ -33,10 +36,10 @@ func (l *memoryLog) Stream() *cluster.Stream               { return l.stream }
 func (*memoryLog) Term() uint64                            { return 1 }
 func (*memoryLog) Leads() bool                             { return true }
 func (*memoryLog) Removes() bool                           { return true }
-func (*memoryLog) HasGaps() bool                           { return false }
+func (l *memoryLog) HasGaps() bool                         { return l.gaps }
 func (*memoryLog) InStore(uint64) bool                     { return false }
 func (*memoryLog) Erasures() uint64                        { return 0 }
-func (*memoryLog) Now() (time.Time, bool)                  { return time.Unix(1e9, 0), true }
+func (l *memoryLog) Now() (time.Time, bool)                { return time.Unix(1e9, 0).Add(l.waited), true }
 func (*memoryLog) StoredAt(_ uint64, stamp, _ int64) int64 { return stamp }
 func (*memoryLog) OffsetAt(int64) (uint64, error)          { return 100, nil }
 func (*memoryLog) AgedBelow(time.Duration) uint64          { return 0 }
@@ -49,6 +52,9 @@ func (*memoryLog) Consumers() []Consumer {
 }
 
 func (l *memoryLog) Bounds() (start, end uint64, bytes int64) {
+	if l.onBounds != nil {
+		l.onBounds()
+	}
 	end = uint64(len(l.subjects))
 	return l.start, end, int64(end-l.start) << 20
 }
@@ -187,7 +193,7 @@ func TestEndIsServedDuringBuild(t *testing.T) {
 			go func() { whole <- s.Look(nil) }()
 			<-stuck
 			l.reads.Store(0)
-			check(t, s.CoverLast([]string{"a.*"}))
+			check(t, s.LookLast([]string{"a.*"}, nil))
 			check(t, s.LookFrom(980, nil))
 			check(t, s.ConsumersChange(End))
 			check(t, s.Acknowledged("c", []uint64{990}, func() error { return nil }))
@@ -222,12 +228,108 @@ func TestRisingLagsShareReads(t *testing.T) {
 func TestEstimate(t *testing.T) {
 	for name, first := range map[string]uint64{"no limits": 0, "max_msgs": 700, "max_age": 100} {
 		s, l := usualSettings[name].open(t)
-		if e, err := s.Estimate(); e == nil || e.First != first || e.End != 1000 || l.reads.Load() > 0 || !s.Due() {
+		if e, err := s.Estimate(); e == nil || e.First > first || e.Records != 1000-first || e.End != 1000 || l.reads.Load() > 0 || !s.Due() {
 			t.Errorf("%s: %+v after %d reads: %v", name, e, l.reads.Load(), err)
 		}
 		check(t, s.Tend(t.Context(), nil))
 		if e, err := s.Estimate(); e != nil || err != nil {
 			t.Errorf("%s, after Tend: %+v, %v", name, e, err)
+		}
+	}
+}
+
+// The first offset of an estimate is never after the oldest record, and is exact once a reader has met the limit.
+func TestEstimateSkipsNoRecord(t *testing.T) {
+	for _, name := range []string{"max_bytes", "max_msgs"} {
+		s, l := usualSettings[name].open(t)
+		clear(l.subjects[900:950])
+		before, err := s.Estimate()
+		check(t, errors.Join(err, s.Cover(400)))
+		after, err := s.Estimate()
+		check(t, err)
+		check(t, s.Look(func(x *subjectindex.Index) {
+			if before.First > x.Oldest() || after.First != x.Oldest() {
+				t.Errorf("%s: estimated %d and %d, want %d", name, before.First, after.First, x.Oldest())
+			}
+		}))
+	}
+}
+
+// A long stream with gaps gets no estimate. One without gaps is indexed even if no client reads it.
+func TestEstimateOfLongStream(t *testing.T) {
+	for _, gaps := range []bool{false, true} {
+		s, l := settings{}.open(t)
+		l.subjects, l.gaps = make([]string, quickRecords+1), gaps
+		if e, err := s.Estimate(); err != nil || (e == nil) != gaps || s.Due() == gaps {
+			t.Errorf("gaps %t: %+v, due %t, %v", gaps, e, s.Due(), err)
+		}
+	}
+}
+
+// openTight returns a Stream with a subject for each record, and memory for about so many of them.
+func openTight(t *testing.T, records int64) (*Stream, *memoryLog) {
+	s, l := settings{}.open(t)
+	for i := range l.subjects {
+		l.subjects[i] = fmt.Sprint("a.", i)
+	}
+	others := s.budget.Open()
+	others.Set(s.budget.Largest())
+	others.Set(others.Held() + s.budget.Free() - records*(subjectindex.SubjectBytes+15))
+	t.Cleanup(others.Close)
+	return s, l
+}
+
+// A build that does not fit gives its memory back, and is not repeated at once.
+func TestBuildWithoutMemory(t *testing.T) {
+	s, l := openTight(t, 600)
+	l.before = func(uint64) error { l.waited += time.Millisecond; return nil }
+	check(t, s.Cover(900))
+	used := s.budget.Used()
+	_, err := s.Estimate()
+	check(t, errors.Join(err, s.Tend(t.Context(), nil)))
+	if e, _ := s.Estimate(); e == nil || s.Due() || s.budget.Used() != used {
+		t.Errorf("%+v, due %t, %d bytes more", e, s.Due(), s.budget.Used()-used)
+	}
+	for _, wait := range []time.Duration{0, time.Minute} {
+		l.waited += wait
+		l.reads.Store(0)
+		if err := s.Cover(0); !isFull(err) || (l.reads.Load() > 0) != (wait > 0) {
+			t.Errorf("after %v: %d reads, %v", wait, l.reads.Load(), err)
+		}
+	}
+	l.subjects = append(l.subjects, "b.1", "b.2")
+	check(t, s.LookFrom(End, nil))
+	check(t, s.Cover(500))
+}
+
+// An index that fits alone is built, although it does not fit beside the old one or other builds.
+func TestBuildFitsAlone(t *testing.T) {
+	s, _ := openTight(t, 1200)
+	check(t, s.Cover(600))
+	done := make(chan error)
+	for i := range uint64(4) {
+		go func() { done <- s.Cover(100 * i) }()
+	}
+	check(t, errors.Join(<-done, <-done, <-done, <-done))
+	if s.Index.Seen != 1000 || s.memory.Held() != s.Index.Size() {
+		t.Errorf("%d records take %d bytes, and count %d", s.Index.Seen, s.Index.Size(), s.memory.Held())
+	}
+}
+
+// Whenever the last record of a subject goes, the caller finds it or the one before.
+func TestLookLastDuringRemoval(t *testing.T) {
+	for step := range 30 {
+		s, l := settings{}.open(t)
+		l.subjects[10], l.subjects[999] = "rare", "rare"
+		l.onBounds = func() {
+			if step--; step == -1 {
+				check(t, l.Remove(offsets.Of(999)))
+			}
+		}
+		found := false
+		check(t, s.LookLast([]string{"rare"}, func(x *subjectindex.Index) { found = x.ByName["rare"] != 0 }))
+		if !found {
+			t.Fatalf("the index begins at %d, and has no match", s.Index.From)
 		}
 	}
 }

@@ -30,8 +30,13 @@ type Stream struct {
 	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
 	Deleting atomic.Bool
 
-	from   atomic.Uint64 // Index.From; it only falls
-	wanted atomic.Bool   // Tend has to index the whole stream
+	from     atomic.Uint64 // Index.From; it only falls
+	wanted   atomic.Bool   // Tend has to index the whole stream
+	tooLarge atomic.Bool   // it has tried, and the memory was not enough
+
+	alone    sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
+	refused  refusal
+	replaces *memory.Account // if set, this build counts only what it needs beyond that account
 
 	reading sync.Mutex          // held while the index is brought up to date; taken after that of a build, and before Mu
 	Mu      sync.Mutex          // guards Index and builds
@@ -198,14 +203,21 @@ func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
 	s.limit(r)
 	s.thin(r)
 	x.Trim(x.Deleted)
-	s.memory.Set(s.size())
+	s.memory.Set(s.charge())
 	if err == nil && f != nil {
 		f(x)
 	}
 	return err
 }
 
-func (s *Stream) size() int64 { return s.Index.Size() + s.expiry.size() }
+// charge returns how many bytes the Stream counts in its account.
+func (s *Stream) charge() int64 {
+	size := s.Index.Size() + s.expiry.size()
+	if s.replaces != nil {
+		size -= min(size, s.replaces.Held())
+	}
+	return size
+}
 
 // begin prepares the index for new records.
 func (s *Stream) begin(r *Rules, start, young, end uint64) {
@@ -265,7 +277,7 @@ func (s *Stream) read(r *Rules, end uint64) error {
 	step := func() error {
 		s.Mu.Lock()
 		defer s.Mu.Unlock()
-		if err := s.memory.Take(s.size() + subjectindex.SubjectBytes - s.memory.Held()); err != nil { // the records of one read come on top
+		if err := s.memory.Take(s.charge() + subjectindex.SubjectBytes - s.memory.Held()); err != nil { // the records of one read come on top
 			return err
 		}
 		next, err := s.reader.Next(func(rec *Record) {

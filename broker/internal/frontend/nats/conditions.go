@@ -15,12 +15,12 @@ import (
 // lastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
 // or if the last one is a deletion. With needed, it is an error if a later one may be lost. Without it, only the end is valid.
 func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
-	var lost subjectindex.Loss
-	from := uint64(streamrules.End)
-	if needed {
-		from = 0
+	if !needed {
+		err = s.held.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
+		return 0, end, err
 	}
-	err = s.held.LookFrom(from, func(x *subjectindex.Index) {
+	var lost subjectindex.Loss
+	err = s.held.LookLast([]string{subject}, func(x *subjectindex.Index) {
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)
@@ -31,7 +31,7 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 		}
 		lost = x.LostIn(last, end)
 	})
-	if err == nil && needed {
+	if err == nil {
 		err = jsapi.AmongLost(lost)
 	}
 	if err == nil && last > 0 && s.held.Deleting.Load() {

@@ -186,7 +186,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.held.LookFrom(from, func(x *subjectindex.Index) {
+		err = s.lookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
 				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
 			} else {
@@ -452,7 +452,7 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
 		return nil, err
 	}
-	if err := k.stream.held.Cover(max(r.Seq, 1) - 1); err != nil {
+	if err := k.coverReset(r.Seq); err != nil {
 		return nil, err
 	}
 	err = k.change(func() error {
@@ -468,6 +468,9 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 
 // reset has the consumer forget its deliveries, and go on at an offset.
 func (k *consumer) reset(offset uint64) error {
+	if err := k.stream.held.Cover(offset); err != nil { // the floor may have moved since coverReset
+		return err
+	}
 	if !k.storeNow() || len(k.advisories) > 0 { // the acks and the dead letters from before count
 		return ErrMoved
 	}

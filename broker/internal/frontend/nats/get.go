@@ -70,7 +70,7 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		}
 	}
 	var lost subjectindex.Loss
-	err = s.held.LookFrom(from, func(x *subjectindex.Index) {
+	search := func(x *subjectindex.Index) {
 		to := x.Next
 		switch {
 		case r.Last != "":
@@ -92,7 +92,12 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		case r.Last != "":
 			lost = x.LostIn(offset, to)
 		}
-	})
+	}
+	if r.Last != "" {
+		err = s.held.LookLast([]string{r.Last}, search)
+	} else {
+		err = s.held.LookFrom(from, search)
+	}
 	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
 }
 

@@ -5,6 +5,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
 // A consumer starts when the index knows the records from its position on. For one that lags, that takes long. So the
@@ -19,13 +20,13 @@ func (s *stream) needs(name string) uint64 {
 	return streamrules.End
 }
 
-// coverStart extends the index to where a new consumer begins, and returns an offset for LookFrom.
+// coverStart extends the index to where a new consumer begins, and returns an offset for lookAtStart.
 func (s *stream) coverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint64, err error) {
 	switch c.Deliver {
 	case "new":
 		from = streamrules.End
 	case "last":
-		from, err = streamrules.End, s.held.CoverLast(c.AllFilters())
+		from, err = streamrules.End, s.held.LookLast(c.AllFilters(), nil)
 	case "by_start_sequence":
 		from = c.StartSeq - 1
 	case "by_start_time":
@@ -38,6 +39,23 @@ func (s *stream) coverStart(c *jsapi.ConsumerConfig, position *uint64) (from uin
 		from = min(from, *position)
 	}
 	return from, s.held.Cover(from)
+}
+
+// lookAtStart calls f with the index in which a consumer starts. The last record that coverStart has found for a new
+// one may be gone by now.
+func (s *stream) lookAtStart(c *jsapi.ConsumerConfig, isNew bool, from uint64, f func(*subjectindex.Index)) error {
+	if isNew && c.Deliver == "last" {
+		return s.held.LookLast(c.AllFilters(), f)
+	}
+	return s.held.LookFrom(from, f)
+}
+
+// coverReset extends the index to the sequence of a reset; 0: to the ack floor.
+func (k *consumer) coverReset(to uint64) error {
+	if to == 0 && !k.inbox.Ask(func() { to = sequence(k.ledger.Floor()) }) {
+		return k.errEnded()
+	}
+	return k.stream.held.Cover(to - 1)
 }
 
 // prepare reads what a request needs that creates or updates a consumer.

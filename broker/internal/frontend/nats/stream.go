@@ -127,9 +127,10 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 		return out, err
 	}
 	var first, end uint64
+	inStore := false // an estimate does not wait for a download
 	if estimate != nil && *r == (jsapi.InfoRequest{}) {
-		first, end = estimate.First, estimate.End
-		out.Messages, out.Bytes = end-first, estimate.Bytes
+		first, end, inStore = estimate.First, estimate.End, estimate.InStore
+		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
 	} else {
 		err := s.held.Look(func(x *subjectindex.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
@@ -167,7 +168,9 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 		return out, nil
 	}
 	// A record that cannot be read has no time. The rest of the answer is still right.
-	_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
+	if !inStore {
+		_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
+	}
 	_, _ = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
 	return out, nil
 }

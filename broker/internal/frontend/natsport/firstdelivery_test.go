@@ -67,13 +67,23 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	h.Say("SUB pushed 2\r\n")
 	gets("new", 0)
 	h.Say("UNSUB 2\r\n")
+	for api, body := range map[string]string{"STREAM.MSG.GET.orders": `{"last_by_subj":"orders.rare"}`, "CONSUMER.RESET.orders.fresh": ""} {
+		var answer NatsError
+		if h.Ask("$JS.API."+api, body, &answer); answer.Error.Number != 0 {
+			t.Errorf("%s: %s", api, answer.Error.Description)
+		}
+	}
+	const head = "NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 1\r\n\r\n"
+	h.Say(fmt.Sprintf("HPUB orders.rare %s %d %[2]d\r\n%s\r\n", h.Inbox, len(head), head))
+	if _, got := h.Message(); !strings.Contains(got, fmt.Sprint("wrong last sequence: ", count+1)) {
+		t.Errorf("a publish with a wrong condition gets %s", got)
+	}
 	if got := Expect(t, leader, nil)[read] - before; got > 0 {
-		t.Errorf("the consumers have downloaded %.0f bytes", got)
+		t.Errorf("requests for the end have downloaded %.0f bytes", got)
 	}
 	var info NatsInfo
 	h.Ask("$JS.API.STREAM.INFO.orders", "", &info)
-	first := ReplicaOn(t, leader, st).Tier.State().Chunks[0].Bytes // it has the time of the first record
-	if got := Expect(t, leader, nil)[read] - before; got == 0 || got > float64(first) || info.State.Messages != count+1 {
+	if got := Expect(t, leader, nil)[read] - before; got > 0 || info.State.Messages != count+1 {
 		t.Errorf("the info has downloaded %.0f bytes, and counts %d messages", got, info.State.Messages)
 	}
 
