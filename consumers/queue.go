@@ -432,7 +432,7 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		default:
 			for ; i < j; i++ {
 				if c.Outcome == wire.OutcomeReject {
-					q.bury(i, c.Reason)
+					q.deadLetter(i, c.Reason)
 				} else {
 					q.fail(i, now+cmp.Or(c.Delay, q.backoff(q.live[i].deliveries)).Milliseconds(), now, c.Reason)
 				}

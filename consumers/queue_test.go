@@ -100,8 +100,8 @@ func (w *queueTest) serve(t *rapid.T) {
 	w.apply(t, &c)
 }
 
-// bury publishes the dead letters.
-func (w *queueTest) bury(t *rapid.T) {
+// deadLetter publishes the dead letters.
+func (w *queueTest) deadLetter(t *rapid.T) {
 	var c Commands
 	for _, d := range w.queue.Dead(100) {
 		if w.has[d.Offset] != nil || w.done[d.Offset] || d.Reason == "" {
@@ -159,11 +159,11 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 			return rapid.SampledFrom(w.workers).Draw(t, "worker")
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"join":    w.join,
-			"serve":   w.serve,
-			"bury":    w.bury,
-			"recheck": func(*rapid.T) { w.queue.Recheck(Range{0, 60}, w.now) },
-			"pause":   func(t *rapid.T) { worker := pick(t); worker.Paused = !worker.Paused },
+			"join":       w.join,
+			"serve":      w.serve,
+			"deadLetter": w.deadLetter,
+			"recheck":    func(*rapid.T) { w.queue.Recheck(Range{0, 60}, w.now) },
+			"pause":      func(t *rapid.T) { worker := pick(t); worker.Paused = !worker.Paused },
 			"leave": func(t *rapid.T) {
 				worker := pick(t)
 				var c Commands
@@ -316,7 +316,7 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 				w.done[offset] = true
 			}
 			clear(w.has)
-			w.bury(t)
+			w.deadLetter(t)
 		}
 		for at, wanted := range w.wanted {
 			if wanted && !w.done[uint64(at)] {

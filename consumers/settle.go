@@ -117,7 +117,7 @@ func (q *Queue) free(i int, due, now int64) {
 // fail notes that a delivery of live[i] has failed. It may be given out again from due on, unless it had its last delivery.
 func (q *Queue) fail(i int, due, now int64, reason string) {
 	if q.exhausted(q.live[i].deliveries) {
-		q.bury(i, reason)
+		q.deadLetter(i, reason)
 		return
 	}
 	q.free(i, due, now)
@@ -153,8 +153,8 @@ func (q *Queue) unanswered(i int, now int64, reason string) {
 	q.fail(i, now, now, reason)
 }
 
-// bury has live[i] become a dead letter.
-func (q *Queue) bury(i int, reason string) {
+// deadLetter makes live[i] a dead letter.
+func (q *Queue) deadLetter(i int, reason string) {
 	r := &q.live[i]
 	q.leaveHand(r)
 	r.dead, r.due = true, 0

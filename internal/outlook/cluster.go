@@ -69,7 +69,7 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		one := d.foretell(len(assumptions) > 0)
+		one := d.forecast(len(assumptions) > 0)
 		if disk := one.Forecast.Disk; disk != nil && hidden(disk.Stream) {
 			disk.Stream = ""
 		}
@@ -93,8 +93,8 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 	return out, ctx.Err()
 }
 
-// foretell simulates the disk, and returns the part of its node in the answer, without the consumers. Warnings never rest on assumptions.
-func (d *disk) foretell(assumes bool) *adminv1.NodeOutlook {
+// forecast simulates the disk, and returns the part of its node in the answer, without the consumers. Warnings never rest on assumptions.
+func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	f := proto.CloneOf(d.Forecast)
 	own := f.Disk
 	f.Node, f.Disk, f.Consumers = d.ID, nil, nil

@@ -25,7 +25,7 @@ type disk struct {
 	lost, added bool
 	time        time.Time       // from which its times count
 	space       *forecast.Space // nil if the node is lost or unknown
-	full        forecast.Full   // foretell sets it if there is a space; 0 for a node that stores nothing now
+	full        forecast.Full   // forecast sets it if there is a space; 0 for a node that stores nothing now
 }
 
 func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {

@@ -32,7 +32,7 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 	case g.queue != nil:
 		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &a.commands)
 		g.pumpLocked()
-		g.buryLocked()
+		g.startDeadLettersLocked()
 	default:
 		held = c.Outcome == wire.OutcomeDone && g.commitLocked(m, c.Offset+c.Count)
 	}

@@ -39,21 +39,21 @@ const (
 	secondPart  = "2/2"
 )
 
-// buryLocked has a goroutine publish the dead letters of the queue, if there are any.
-func (g *group) buryLocked() {
-	if !g.burying && !g.ended && len(g.queue.Dead(1)) > 0 {
-		g.burying = g.partition.consumers.Requests.Go(g.bury)
+// startDeadLettersLocked has a goroutine publish the dead letters of the queue, if there are any.
+func (g *group) startDeadLettersLocked() {
+	if !g.deadLettering && !g.ended && len(g.queue.Dead(1)) > 0 {
+		g.deadLettering = g.partition.consumers.Requests.Go(g.publishDeadLetters)
 	}
 }
 
-func (g *group) bury() {
+func (g *group) publishDeadLetters() {
 	a := g.partition
 	for {
 		a.mu.Lock()
 		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
 		dead, subject := g.queue.Dead(deadAtOnce), g.consumer.Config.DeadLetter
 		if len(dead) == 0 || g.ended {
-			g.burying = false
+			g.deadLettering = false
 			g.closeUnusedLocked()
 			a.mu.Unlock()
 			return
@@ -61,7 +61,7 @@ func (g *group) bury() {
 		a.mu.Unlock()
 		// The next leader must know that these records are dead. Otherwise it would redeliver one that has a dead letter.
 		if a.Command(func(*consumers.Commands) {}) != nil {
-			g.buryLater()
+			g.retryDeadLetters()
 			return
 		}
 		for _, d := range dead {
@@ -76,7 +76,7 @@ func (g *group) bury() {
 				a.part.YieldIfDamaged(err)
 				a.consumers.Log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
 					zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
-				g.buryLater()
+				g.retryDeadLetters()
 				return
 			}
 			a.mu.Lock()
@@ -90,18 +90,18 @@ func (g *group) bury() {
 	}
 }
 
-func (g *group) buryLater() {
+func (g *group) retryDeadLetters() {
 	time.AfterFunc(deadRetry, func() {
 		g.partition.mu.Lock()
 		defer g.partition.mu.Unlock()
-		g.burying = false
-		g.buryLocked()
+		g.deadLettering = false
+		g.startDeadLettersLocked()
 		g.closeUnusedLocked()
 	})
 }
 
-// buryOne makes one record a dead letter and finishes it, also if the queue has no worker.
-func (a *Partition) buryOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
+// deadLetterOne makes one record a dead letter and finishes it, also if the queue has no worker.
+func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if err := a.publishDead(c, subject, d); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(g.members) == 0 { // the next one comes to the record again
-		g.burying = false
+		g.deadLettering = false
 		g.closeUnusedLocked()
 		return false
 	}

@@ -55,5 +55,5 @@ func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error 
 	if err != nil || rec == nil || !env.Matches(config.Filters, rec.Subject) {
 		return err
 	}
-	return a.buryOne(c, config.DeadLetter, d)
+	return a.deadLetterOne(c, config.DeadLetter, d)
 }

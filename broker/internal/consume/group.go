@@ -29,11 +29,11 @@ type group struct {
 	stalled  time.Time // since then, the owner has had records and finished none; zero: it makes progress
 
 	// A queue:
-	queue    *consumers.Queue
-	pumping  bool // a goroutine runs pump
-	again    bool // it has to look again
-	caughtUp bool // it has ended, and waits for later records
-	burying  bool // a goroutine publishes dead letters
+	queue         *consumers.Queue
+	pumping       bool // a goroutine runs pump
+	again         bool // it has to look again
+	caughtUp      bool // it has ended, and waits for later records
+	deadLettering bool // a goroutine publishes dead letters
 
 	rechecked recheck
 }
@@ -86,7 +86,7 @@ func (g *group) endLocked(err error) {
 
 // closeUnusedLocked forgets the group if it has no members left, and no dead letters to publish.
 func (g *group) closeUnusedLocked() {
-	if len(g.members) == 0 && !g.burying && !g.ended {
+	if len(g.members) == 0 && !g.deadLettering && !g.ended {
 		g.closeLocked()
 	}
 }

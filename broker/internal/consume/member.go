@@ -226,7 +226,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	if g.queue != nil {
 		g.queue.Leave(&m.worker, lost, nowMs(), &g.partition.commands)
-		g.buryLocked() // also if this was the last worker
+		g.startDeadLettersLocked() // also if this was the last worker
 	}
 	g.noteSkippedLocked()
 	g.partition.flushLocked()

@@ -108,7 +108,7 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []
 	}
 	round := func() (again bool) {
 		answers := cs.askLeaders(ctx, r, open)
-		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.settle(ctx, &r, answers[o], who, mayMake) })
+		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayMake) })
 		return len(open) > 0
 	}
 	if round() && ctx.Err() == nil { // a new consumer needs a second round, so that has no pause
@@ -116,8 +116,8 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []
 	}
 }
 
-// settle takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) settle(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
+// resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
+func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
 	if o.Found = a.Has != nil; o.Found {
 		has := *a.Has
 		if r.Action == fetchOffset {

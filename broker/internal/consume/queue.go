@@ -39,7 +39,7 @@ func (g *group) joinQueueLocked(m *Member) {
 	}
 	g.queue.Join(&m.worker)
 	g.pumpLocked()
-	g.buryLocked()
+	g.startDeadLettersLocked()
 }
 
 // pumpLocked has a goroutine give out records, if the queue has any. An idle queue has no goroutine.
@@ -126,7 +126,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		g.again = false
 		now := nowMs()
 		g.queue.Expire(now, &a.commands)
-		g.buryLocked()
+		g.startDeadLettersLocked()
 		a.flushLocked()
 		from, ok := g.queue.Next(now)
 		if ok && from < a.part.Start() {

@@ -145,5 +145,5 @@ func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	if c.Check {
 		return nil
 	}
-	return a.buryOne(now, s.Config.DeadLetter, d)
+	return a.deadLetterOne(now, s.Config.DeadLetter, d)
 }

@@ -88,8 +88,8 @@ func (d *DeleteTime) Trusted(settle time.Duration) bool {
 	return !d.doubted || d.Last-d.since >= settle
 }
 
-// Settled ends the doubt.
-func (d *DeleteTime) Settled() {
+// EndDoubt ends the doubt.
+func (d *DeleteTime) EndDoubt() {
 	d.doubted = false
 	d.remember()
 }

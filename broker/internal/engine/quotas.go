@@ -135,31 +135,31 @@ func (en *Engine) askUsage(ctx context.Context, r usageRequest, within time.Dura
 }
 
 const (
-	// settleEvery is how often the nodes divide the rates and the room of the quotas anew. Each asks all others, so a large cluster takes
-	// settlePerNode for each node.
-	settleEvery   = 200 * time.Millisecond
-	settlePerNode = 20 * time.Millisecond
-	// reportLasts is for how many settlements the last report of a node counts. Then the others take its share.
+	// shareEvery is how often the nodes divide the rates and the room of the quotas anew. Each asks all others, so a large cluster takes
+	// sharePerNode for each node.
+	shareEvery   = 200 * time.Millisecond
+	sharePerNode = 20 * time.Millisecond
+	// reportLasts is for how many rounds the last report of a node counts. Then the others take its share.
 	reportLasts = 10
 )
 
-// SettleQuotas divides the rates and the room of the quotas among the nodes, until the node stops.
-func (en *Engine) SettleQuotas() {
+// ShareQuotas divides the rates and the room of the quotas among the nodes, until the node stops.
+func (en *Engine) ShareQuotas() {
 	type aged struct {
 		reports map[string]usageReport
 		round   int
 	}
 	last, sizes, round := make(map[uint64]aged), make(map[uint64]uint64), 0
-	var settled time.Time
+	var shared time.Time
 	limited := false
-	for range en.Every(settleEvery) {
+	for range en.Every(shareEvery) {
 		state := en.Catalog.State()
 		limited = en.limitSegments(state, limited)
-		if len(en.Usage.Tabs()) == 0 || len(state.Nodes) > int(settleEvery/settlePerNode) && time.Since(settled) < time.Duration(len(state.Nodes))*settlePerNode {
+		if len(en.Usage.Tabs()) == 0 || len(state.Nodes) > int(shareEvery/sharePerNode) && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
 			continue
 		}
-		round, settled = round+1, time.Now()
-		fresh := en.askUsage(en.Ctx, usageRequest{}, settleEvery)
+		round, shared = round+1, time.Now()
+		fresh := en.askUsage(en.Ctx, usageRequest{}, shareEvery)
 		for node, reports := range fresh {
 			last[node] = aged{reports, round}
 		}
@@ -177,7 +177,7 @@ func (en *Engine) SettleQuotas() {
 					stored += sizes[id]
 				}
 			}
-			t.Settle(others, stored, time.Now())
+			t.Share(others, stored, time.Now())
 		}
 		maps.DeleteFunc(sizes, func(id, _ uint64) bool { return state.Streams[id] == nil })
 	}

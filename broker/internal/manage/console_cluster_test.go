@@ -26,7 +26,7 @@ func TestConsolePulses(t *testing.T) {
 	defer func() { t.Log(got) }()
 	Eventually(t, "the pulses of both nodes", func() bool {
 		b.Do(http.MethodPost, "/console/api/Produce", publishOne) // each time, as a new leader does not count the records of the last one
-		nodes[1].Manager.Foretold().Store(&adminv1.Forecast{Stored: &adminv1.RateForecast{Mean: []float64{1}},
+		nodes[1].Manager.LastForecast().Store(&adminv1.Forecast{Stored: &adminv1.RateForecast{Mean: []float64{1}},
 			Disk: &adminv1.DiskForecast{Stream: "orders", FullTime: manage.After(time.Now(), time.Hour)}})
 		var pulses []struct {
 			Node     uint64

@@ -12,9 +12,9 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-func (mg *Manager) Foretold() *atomic.Pointer[adminv1.Forecast] { return &mg.foretold }
-func (mg *Manager) LatestForecast() *adminv1.Forecast           { return mg.latestForecast() }
-func (mg *Manager) OpenForecasts(now time.Time) *forecasts      { return mg.openForecasts(now) }
+func (mg *Manager) LastForecast() *atomic.Pointer[adminv1.Forecast] { return &mg.lastForecast }
+func (mg *Manager) LatestForecast() *adminv1.Forecast               { return mg.latestForecast() }
+func (mg *Manager) OpenForecasts(now time.Time) *forecasts          { return mg.openForecasts(now) }
 
 func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster { return mg.outlook(ctx) }
 

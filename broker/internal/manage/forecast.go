@@ -42,8 +42,8 @@ func (mg *Manager) openForecasts(now time.Time) *forecasts {
 	return f
 }
 
-// Foretell counts rates and forecasts until the node stops.
-func (mg *Manager) Foretell() {
+// RunForecasts counts rates and forecasts until the node stops.
+func (mg *Manager) RunForecasts() {
 	select {
 	case <-mg.CatalogOpen:
 	case <-mg.Ctx.Done():
@@ -124,7 +124,7 @@ func (f *forecasts) update(now time.Time) {
 	}
 	if mg.Ctx.Err() == nil { // otherwise some forecasts are missing
 		mg.reported.Store(report)
-		mg.foretold.Store(out)
+		mg.lastForecast.Store(out)
 	}
 }
 
@@ -157,7 +157,7 @@ func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time
 }
 
 // latestForecast is the forecast for the admin API; nil if there is none yet.
-func (mg *Manager) latestForecast() *adminv1.Forecast { return mg.foretold.Load() }
+func (mg *Manager) latestForecast() *adminv1.Forecast { return mg.lastForecast.Load() }
 
 // warnings returns the parts of the forecast that the judge and the metrics use. disk may be nil.
 func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adminv1.ConsumerForecast) {
@@ -169,7 +169,7 @@ func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adm
 
 // measureForecast adds the forecast to the metrics.
 func (mg *Manager) measureForecast(s *telemetry.State) {
-	f := mg.foretold.Load()
+	f := mg.lastForecast.Load()
 	disk, consumers := warnings(f)
 	if disk == nil {
 		return

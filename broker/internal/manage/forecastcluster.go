@@ -34,7 +34,7 @@ func (mg *Manager) answerOutlook(context.Context, peer.Nothing) (a outlookAnswer
 	return a, err
 }
 
-// outlook asks all nodes what they foretell.
+// outlook asks all nodes what they forecast.
 func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()

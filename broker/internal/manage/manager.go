@@ -46,16 +46,16 @@ type Manager struct {
 	loopback  *inside.Loopback
 	nats      *natsport.Port
 
-	gate     *calls.Gate
-	web      *web.Server
-	Admin    *admin.Server
-	LogAPI   *logapi.Service
-	pulses   pulses
-	serving  sync.WaitGroup // the goroutines of web and admin
-	foretold atomic.Pointer[adminv1.Forecast]
-	reported atomic.Pointer[outlook.Report] // from which foretold is made
-	judged   atomic.Pointer[judged]         // nil before the first examination
-	elected  atomic.Bool                    // after the start, all partitions have had the time to elect a leader
+	gate         *calls.Gate
+	web          *web.Server
+	Admin        *admin.Server
+	LogAPI       *logapi.Service
+	pulses       pulses
+	serving      sync.WaitGroup // the goroutines of web and admin
+	lastForecast atomic.Pointer[adminv1.Forecast]
+	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
+	judged       atomic.Pointer[judged]         // nil before the first examination
+	elected      atomic.Bool                    // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.

@@ -34,7 +34,7 @@ func AwaitPlace(t *testing.T, nodes []*node.Node, st *cluster.Stream, want ...ui
 			if !here {
 				return at.Target == nil && slices.Equal(now, want) && p == nil && !n.Replicas.Leaves(&at) && !n.Disk.Data.Exists(disk.PartitionDir(group))
 			}
-			return at.Target == nil && slices.Equal(now, want) && p != nil && !p.Joining.Load() && placement.Settled(p.Raft.Group().Members(), placement.ServersOf(n.Catalog.State(), &at))
+			return at.Target == nil && slices.Equal(now, want) && p != nil && !p.Joining.Load() && placement.HasVoters(p.Raft.Group().Members(), placement.ServersOf(n.Catalog.State(), &at))
 		})
 	}
 }

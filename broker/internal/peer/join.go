@@ -230,8 +230,8 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
 }
 
-// Settle announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
-func (ps *Peers) Settle(ctx context.Context) error {
+// AwaitCatalog announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
+func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	if !ps.Clustered {
 		return nil
 	}

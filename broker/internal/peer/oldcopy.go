@@ -175,7 +175,7 @@ func isOldCopy(refusal error) bool {
 		ok && we.Code == wire.CodeDenied && strings.Contains(we.Message, "restored from an old copy")
 }
 
-// bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. Settle or
+// bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or
 // EndIfBarred then ends the node. bar returns the error for that.
 func (ps *Peers) bar(why error) error {
 	h := ps.hearing
@@ -205,7 +205,7 @@ func (ps *Peers) barred() error {
 	}
 }
 
-// EndIfBarred ends a node that is barred after Settle. It runs until the node stops.
+// EndIfBarred ends a node that is barred after AwaitCatalog. It runs until the node stops.
 func (ps *Peers) EndIfBarred() {
 	select {
 	case <-ps.hearing.marked:

@@ -260,7 +260,7 @@ func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 		ps.Log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
 	}
 	switch ps := ps; {
-	case !ps.CaughtUp.Load(): // Settle ends the start
+	case !ps.CaughtUp.Load(): // AwaitCatalog ends the start
 	case ps.isRemoved(err), expelled && deniedFor(err) == env.DeniedRemoved:
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
 	case expelled:
@@ -400,7 +400,7 @@ func (ps *Peers) MayBePeer(from net.Addr) bool {
 // Follow keeps connections to the servers in the catalog, and to no others.
 func (ps *Peers) Follow() {
 	if !ps.listens.Load() {
-		return // Settle calls follow later
+		return // AwaitCatalog calls follow later
 	}
 	state := ps.Catalog.State()
 	wanted := make(map[raft.ServerID]bool)

@@ -61,7 +61,7 @@ func (ps *Peers) ownKey() string {
 // AnnounceKey tells the cluster the key of this node's certificate, if the catalog has another one. The removal of the node revokes that key.
 func (ps *Peers) AnnounceKey() {
 	if !ps.Clustered || !ps.CaughtUp.Load() {
-		return // Settle announces it
+		return // AwaitCatalog announces it
 	}
 	state := ps.Catalog.State()
 	if me := state.Nodes[ps.Identity.Node]; me == nil || me.Key == ps.ownKey() || state.AllRead(cluster.FormatTeams) != nil { // an older leader drops the key

@@ -39,7 +39,7 @@ func TestClusterReplacesNode(t *testing.T) {
 	for number := range st.Partitions {
 		Eventually(t, fmt.Sprintf("partition %d has the new replica as a voter", number), func() bool {
 			p := again.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: uint32(number)}]
-			return p != nil && placement.Settled(p.Raft.Group().Members(), []raft.ServerID{"1.1", "2.1", "3.2"})
+			return p != nil && placement.HasVoters(p.Raft.Group().Members(), []raft.ServerID{"1.1", "2.1", "3.2"})
 		})
 	}
 }
@@ -359,7 +359,7 @@ func TestLoneReplicaLeadsAtOnce(t *testing.T) {
 	if p == nil || !p.Raft.IsLeader() {
 		t.Fatal("it does not lead when the node is ready")
 	}
-	if members := p.Raft.Group().Members(); !placement.Settled(members, []raft.ServerID{"1.1"}) {
+	if members := p.Raft.Group().Members(); !placement.HasVoters(members, []raft.ServerID{"1.1"}) {
 		t.Errorf("members %v", members)
 	}
 }

@@ -83,7 +83,7 @@ func (pl *Placer) followCatalog(state *cluster.State, p *replica.Partition) (aga
 // asWanted reports whether the partition's group has the members that the catalog wants, and the catalog knows that.
 func asWanted(state *cluster.State, p *replica.Partition, at *cluster.Partition) bool {
 	wanted := ServersOf(state, at)
-	return wanted == nil || at.Target == nil && Settled(p.Raft.Group().Members(), wanted)
+	return wanted == nil || at.Target == nil && HasVoters(p.Raft.Group().Members(), wanted)
 }
 
 // ServersOf returns the servers that should vote in the partition's group: the present incarnation of each of its nodes. It returns nil while
@@ -99,8 +99,8 @@ func ServersOf(state *cluster.State, at *cluster.Partition) (servers []raft.Serv
 	return servers
 }
 
-// Settled reports whether exactly the wanted servers are members, and vote.
-func Settled(now []raft.Member, wanted []raft.ServerID) bool {
+// HasVoters reports whether exactly the wanted servers are members, and vote.
+func HasVoters(now []raft.Member, wanted []raft.ServerID) bool {
 	return len(now) == len(wanted) && !slices.ContainsFunc(now, func(m raft.Member) bool { return !m.Voter || !slices.Contains(wanted, m.Server) })
 }
 

@@ -4,5 +4,5 @@
 // the Tab of each quota that holds for the client.
 //
 // Rates and stored bytes count for the whole cluster. A few times a second the engine collects a Report from each node, and gives them to
-// Book.Settle. That sets the node's share of each rate, and how many bytes it may store until the next time.
+// Tab.Share. That sets the node's share of each rate, and how many bytes it may store until the next time.
 package quota

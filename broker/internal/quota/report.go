@@ -43,8 +43,8 @@ func (b *Book) Report(t *Tab, now time.Time) (r Report) {
 	return r
 }
 
-// Settle sets this node's shares, from the reports of the other nodes and the bytes that the quota's streams have.
-func (t *Tab) Settle(others []Report, stored uint64, now time.Time) {
+// Share sets this node's shares, from the reports of the other nodes and the bytes that the quota's streams have.
+func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	limits, nodes := &t.Terms().Limits, float64(len(others)+1)

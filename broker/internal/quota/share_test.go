@@ -38,7 +38,7 @@ func simulate(t *testing.T, rate uint64, pauses ...time.Duration) (rates []float
 							others = append(others, books[j].Report(books[j].Tabs()[0], time.Now()))
 						}
 					}
-					books[i].Tabs()[0].Settle(others, 0, time.Now())
+					books[i].Tabs()[0].Share(others, 0, time.Now())
 				}
 			})
 		}

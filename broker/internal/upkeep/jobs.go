@@ -79,7 +79,7 @@ func (jb *Jobs) Run() {
 		jb.Retain(now, trusted)
 		steady := agree && clock.Trusted(max(settle, grace))
 		if steady {
-			clock.Settled()
+			clock.EndDoubt()
 		}
 		jb.purgeDeleted(func(st *cluster.Stream) bool {
 			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.Over(st, grace))
