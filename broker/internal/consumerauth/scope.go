@@ -1,5 +1,5 @@
-// Package scope decides who may use a consumer. Every door calls Authorize, with the consumer as the leader of its partition has it.
-package scope
+// Package consumerauth decides who may use a consumer. Every door calls Authorize, with the consumer as the leader of its partition has it.
+package consumerauth
 
 import (
 	"errors"

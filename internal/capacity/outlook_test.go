@@ -1,6 +1,6 @@
 //go:build !race
 
-package outlook
+package capacity
 
 import (
 	"context"
