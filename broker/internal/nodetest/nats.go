@@ -101,6 +101,7 @@ func (c *NatsClient) Ask(subject, body string, into any) {
 
 type NatsError struct {
 	Error struct {
+		Code        int
 		Number      int `json:"err_code"`
 		Description string
 	}

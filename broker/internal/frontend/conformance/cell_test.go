@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,7 +29,7 @@ import (
 const (
 	first, target, last = "the first", Secret + " in the target", "the last"
 
-	key          = Secret + " as a key"
+	key          = Secret + " in the key" // it belongs to the first of three partitions
 	targetOffset = 1
 	durableName  = "billing"
 )
@@ -53,17 +54,21 @@ type cell struct {
 	wanted  string           // the filter with which the user reads; empty: all of the stream
 	theirs  string           // settings of a consumer of the administrator, whose name the user gives; empty: the user's consumer is new
 
+	partition uint32 // from which the user gets a record
+	offset    uint64 // of that record
+
 	stream  *cluster.Stream
 	end     uint64 // offset after the last record
 	user    *user
 	admin   *rpc
 	use     func(*cell) ([]string, error)
-	repeats int // how often do has repeated the operation
+	revoked *atomic.Bool // whether the credential is revoked, so that a closed connection is no election; may be nil
+	repeats int          // how often do has repeated the operation
 }
 
 // plan gives the cell a stream and a user with which its operation succeeds. A behaviour may change them before it calls build.
 func (c *cell) plan() {
-	c.name = c.site.newName("s")
+	c.name, c.offset = c.site.newName("s"), targetOffset
 	c.spec, c.subject = cluster.StreamSpec{Name: c.name, Restoring: c.op == restore}, c.name+".target"
 	c.records = []client.Message{{Subject: c.name + ".first", Value: []byte(first)}, {Subject: c.subject, Key: []byte(key), Value: []byte(target)},
 		{Subject: c.name + ".last", Value: []byte(last)}}
@@ -167,6 +172,25 @@ func (c *cell) connect(at *node.Node) {
 	c.use = c.door.connect(c.user, c.way)
 }
 
+// second returns a copy of the cell with another connection of the user.
+func (c *cell) second() *cell {
+	other := *c
+	other.user = new(*c.user)
+	other.use = c.door.connect(other.user, c.way)
+	return &other
+}
+
+// asAdmin returns a Go client of the administrator.
+func (c *cell) asAdmin() *native {
+	return dialNative(&user{t: c.t, node: c.user.node, certs: c.site.admin})
+}
+
+// publishLast ends a stream that was built without its last record.
+func (c *cell) publishLast() {
+	c.must(failure(c.asAdmin().Publish(c.ctx, client.Message{Subject: c.name + ".last", Value: []byte(last)})))
+	c.end++
+}
+
 func (c *cell) leader() *node.Node { return LeaderOf(c.t, c.site.nodes, c.stream) }
 
 // follower returns a node that does not lead the stream, if there is one.
@@ -225,7 +249,7 @@ func firstTimes(values []string) (once []string) {
 func (c *cell) persist(request func(*cell) ([]string, error)) ([]string, error) {
 	for {
 		got, err := request(c)
-		if !inElection(withGRPCID(err)) || c.ctx.Err() != nil {
+		if !inElection(withGRPCID(err)) || c.ctx.Err() != nil || c.revoked != nil && c.revoked.Load() {
 			return got, err
 		}
 		<-time.After(20 * time.Millisecond)

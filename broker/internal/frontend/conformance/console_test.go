@@ -49,8 +49,8 @@ var consoleDoor = &adapter[*browser]{
 		{route{read, "Search", "Search"}, func(b *browser, c *cell) ([]string, error) { return b.readAll(c, "") }},
 		{route{read, "Search in values", "Search"}, func(b *browser, c *cell) ([]string, error) { return b.readAll(c, "the ") }},
 		{route{get, "Search", "Search"}, func(b *browser, c *cell) ([]string, error) {
-			found, err := b.search(c, logapi.Search{Stream: c.name, At: map[uint32]uint64{0: targetOffset}, Limit: 1, Whole: true})
-			if len(found.Hits) == 0 || found.Hits[0].Record.Offset != targetOffset {
+			found, err := b.search(c, logapi.Search{Stream: c.name, At: map[uint32]uint64{c.partition: c.offset}, Limit: 1, Whole: true})
+			if len(found.Hits) == 0 || found.Hits[0].Record.Offset != c.offset {
 				return nil, err
 			}
 			return values(found.Hits[0].Record.Value), err
@@ -103,7 +103,7 @@ func (b *browser) call(c *cell, name string, request any) ([]byte, error) {
 		c.t.Fatal(err)
 	}
 	r.Header.Set("Content-Type", "application/json")
-	answer, err := b.RoundTrip(r)
+	answer, err := b.RoundTrip(c.user.authorize(r))
 	if err != nil {
 		return nil, err
 	}

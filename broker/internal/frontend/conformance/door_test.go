@@ -3,6 +3,7 @@
 package conformance_test
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -161,14 +162,18 @@ func TestEveryDoorHasEveryOperation(t *testing.T) {
 
 // A node has no door that the table does not know: each protocol that it serves has a package that encodes it.
 func TestEveryPackageIsKnown(t *testing.T) {
-	known := map[string]door{"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
-		"brokertest": nil, "config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil} // no client reaches a stream through these
-	files, _ := filepath.Glob("../../../*/*.go")
-	for _, name := range files {
-		dir := filepath.Base(filepath.Dir(name))
-		if _, ok := known[dir]; !ok {
-			known[dir] = nil
-			t.Errorf("is broker/%s a door? Then it needs an adapter", dir)
+	for parent, known := range map[string]map[string]door{ // nil: the package has no protocol of its own
+		"../../..": {"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
+			"brokertest": nil, "config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil},
+		"..": {"native": nativeDoor, "nats": natsDoor, "natsport": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor,
+			"calls": nil, "conformance": nil, "httprules": nil, "inside": nil, "records": nil},
+	} {
+		found, _ := filepath.Glob(parent + "/*/*.go")
+		for i, name := range found {
+			found[i] = filepath.Base(filepath.Dir(name))
+		}
+		if got, want := slices.Compact(found), slices.Sorted(maps.Keys(known)); !slices.Equal(got, want) {
+			t.Errorf("%s has the packages %v, want %v: a new front end needs an adapter", parent, got, want)
 		}
 	}
 }

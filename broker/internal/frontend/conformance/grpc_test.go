@@ -4,6 +4,7 @@ package conformance_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -151,6 +152,7 @@ type rpc struct {
 	adminv1.ConsumerServiceClient
 	adminv1.ClientServiceClient
 	adminv1.FindingServiceClient
+	adminv1.AccessServiceClient
 }
 
 func dialGRPC(u *user) *rpc {
@@ -158,14 +160,24 @@ func dialGRPC(u *user) *rpc {
 	if u.certs != "" {
 		security = credentials.NewTLS(u.tls("h2"))
 	}
-	conn, err := grpc.NewClient(u.node.Addr().String(), grpc.WithTransportCredentials(security))
+	conn, err := grpc.NewClient(u.node.Addr().String(), grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(u))
 	if err != nil {
 		u.t.Fatal(err)
 	}
 	u.t.Cleanup(func() { _ = conn.Close() })
 	return &rpc{logv1.NewLogServiceClient(conn), adminv1.NewStreamServiceClient(conn), adminv1.NewConsumerServiceClient(conn), adminv1.NewClientServiceClient(conn),
-		adminv1.NewFindingServiceClient(conn)}
+		adminv1.NewFindingServiceClient(conn), adminv1.NewAccessServiceClient(conn)}
 }
+
+// GetRequestMetadata implements credentials.PerRPCCredentials.
+func (u *user) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	if u.token == nil {
+		return nil, nil
+	}
+	return map[string]string{"authorization": "Bearer " + u.token.String()}, nil
+}
+
+func (u *user) RequireTransportSecurity() bool { return u.token != nil }
 
 func messageOf(m client.Message) *logv1.Message {
 	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value}
@@ -194,12 +206,12 @@ func (r *rpc) erase(c *cell) ([]string, error) {
 }
 
 func (r *rpc) get(c *cell, linearizable bool) ([]string, error) {
-	got, err := r.Consume(c.ctx, &logv1.ConsumeRequest{Stream: c.name, Start: &logv1.Start{From: &logv1.Start_Offset{Offset: targetOffset}},
-		Linearizable: linearizable})
+	got, err := r.Consume(c.ctx, &logv1.ConsumeRequest{Stream: c.name, Start: &logv1.Start{From: &logv1.Start_Offset{Offset: c.offset}},
+		Partition: c.partition, Linearizable: linearizable})
 	switch {
 	case status.Code(err) == codes.OutOfRange:
 		return nil, nil
-	case err != nil || len(got.Records) == 0 || got.Records[0].Offset != targetOffset:
+	case err != nil || len(got.Records) == 0 || got.Records[0].Offset != c.offset:
 		return nil, err
 	}
 	return values(got.Records[0].Value), nil

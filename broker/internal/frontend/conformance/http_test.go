@@ -47,7 +47,7 @@ var httpDoor = &adapter[*curl]{
 		{route{put, "DELETE", "deleteKey"}, func(h *curl, c *cell) ([]string, error) { return failure(h.all(c, "DELETE", keyPath(c), nil)) }},
 		{route{read, "events", "follow"}, (*curl).follow},
 		{route{get, "range", "readRange"}, func(h *curl, c *cell) ([]string, error) {
-			line, err := h.all(c, "GET", fmt.Sprintf("/v1/records/%s/0?from=%d&to=%d", c.name, targetOffset, targetOffset+1), nil)
+			line, err := h.all(c, "GET", fmt.Sprintf("/v1/records/%s/%d?from=%d&to=%d", c.name, c.partition, c.offset, c.offset+1), nil)
 			if is(err, wire.CodeOffsetRange) {
 				return nil, nil
 			} else if err != nil || len(line) == 0 {
@@ -92,7 +92,7 @@ func (h *curl) open(c *cell, method, path string, body []byte) (io.ReadCloser, e
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	answer, err := h.RoundTrip(r)
+	answer, err := h.RoundTrip(c.user.authorize(r))
 	if err != nil {
 		return nil, err
 	}

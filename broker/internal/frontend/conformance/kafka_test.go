@@ -18,6 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
@@ -41,10 +43,10 @@ var kafkaDoor = &adapter[*kafkaClient]{
 		{route{put, "Produce", "Produce"}, (*kafkaClient).produce},
 		{route{read, "Fetch", "ListOffsets Fetch"}, (*kafkaClient).readAll},
 		{route{get, "Fetch", "Fetch"}, func(k *kafkaClient, c *cell) ([]string, error) {
-			records, _, err := k.fetch(c, targetOffset)
+			records, _, err := k.fetch(c, int64(c.offset))
 			if errors.Is(err, kerr.OffsetOutOfRange) {
 				return nil, nil
-			} else if len(records) == 0 || records[0].Offset != targetOffset {
+			} else if len(records) == 0 || records[0].Offset != int64(c.offset) {
 				return nil, err
 			}
 			return values(records[0].Value), err
@@ -110,13 +112,15 @@ func dialKafka(u *user) *kafkaClient {
 	k := &kafkaClient{id: rand.Text()}
 	dial := new(net.Dialer).DialContext
 	if u.certs != "" {
-		config := u.tls("")
-		config.NextProtos = nil
-		dial = (&tls.Dialer{Config: config}).DialContext
+		dial = (&tls.Dialer{Config: u.tls("")}).DialContext
+	}
+	var login []sasl.Mechanism
+	if u.token != nil {
+		login = append(login, plain.Auth{User: "token", Pass: u.token.String()}.AsMechanism())
 	}
 	var err error
 	k.Client, err = kgo.NewClient(kgo.SeedBrokers(u.node.Addr().String()), kgo.ClientID(k.id), kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(Patience),
-		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		kgo.SASL(login...), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			if u.pinned {
 				address = u.node.Addr().String()
 			}
@@ -176,14 +180,14 @@ func (k *kafkaClient) home(*cell) (*kgo.Broker, error) { return k.SeedBrokers()[
 func (k *kafkaClient) leader(c *cell) (*kgo.Broker, error) {
 	got, err := ask(k, c, k.home, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &c.name}}}, func(r *kmsg.MetadataResponse) int16 {
 		if t := r.Topics[0]; t.ErrorCode == 0 {
-			return t.Partitions[0].ErrorCode
+			return t.Partitions[c.partition].ErrorCode
 		}
 		return r.Topics[0].ErrorCode
 	})
 	if err != nil {
 		return nil, err
 	}
-	return k.Broker(int(got.Topics[0].Partitions[0].Leader)), nil
+	return k.Broker(int(got.Topics[0].Partitions[c.partition].Leader)), nil
 }
 
 func (k *kafkaClient) coordinator(c *cell) (*kgo.Broker, error) {
@@ -210,7 +214,7 @@ func (k *kafkaClient) produce(c *cell) ([]string, error) {
 
 func (k *kafkaClient) fetch(c *cell, from int64) (records []*kgo.Record, next int64, err error) {
 	request, one := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-	one.FetchOffset, one.PartitionMaxBytes = from, 1<<20
+	one.Partition, one.FetchOffset, one.PartitionMaxBytes = int32(c.partition), from, 1<<20
 	request.MaxWaitMillis, request.Topics = 100, []kmsg.FetchRequestTopic{{Topic: c.name, Partitions: []kmsg.FetchRequestTopicPartition{one}}}
 	got, err := ask(k, c, k.leader, request, func(r *kmsg.FetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	if err != nil {

@@ -4,6 +4,7 @@ package conformance_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"iter"
@@ -13,6 +14,7 @@ import (
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -97,7 +99,9 @@ type native struct{ *client.Client }
 
 func dialNative(u *user) *native {
 	options := []client.Option{client.WithCloseTimeout(time.Millisecond), client.WithDialTimeout(Patience)}
-	if u.certs != "" {
+	if u.token != nil {
+		options = append(options, client.WithToken(u.token.String()))
+	} else if u.certs != "" {
 		options = append(options, client.WithCertificates(u.certs))
 	}
 	if u.pinned {
@@ -143,11 +147,11 @@ func (n *native) writing(c *cell, f func(context.Context) error) error {
 }
 
 func (n *native) fetch(c *cell, options ...client.FetchOption) ([]string, error) {
-	got, err := n.Fetch(c.ctx, c.name, 0, append(options, client.FromOffset(targetOffset))...)
+	got, err := n.Fetch(c.ctx, c.name, c.partition, append(options, client.FromOffset(c.offset))...)
 	switch {
 	case errors.Is(err, client.ErrOffsetRange):
 		return nil, nil
-	case err != nil || len(got.Records) == 0 || got.Records[0].Offset != targetOffset:
+	case err != nil || len(got.Records) == 0 || got.Records[0].Offset != c.offset:
 		return nil, err
 	}
 	return values(got.Records[0].Value), nil
@@ -184,7 +188,14 @@ var framesDoor = &adapter[*WireClient]{
 		if u.certs == "" {
 			return Connect(u.t, u.node)
 		}
-		return ConnectTLS(u.t, u.node, u.certs)
+		p, hello := Dial(u.t, u.node), Hello()
+		p.Conn = tls.Client(p.Conn, u.tls(creds.ProtocolClient))
+		if u.token != nil {
+			hello.Mechanism, hello.Credentials = wire.MechanismToken, []byte(u.token.Credentials())
+		}
+		p.Send(hello.AppendTo([]byte(wire.Magic), 0))
+		p.Recv(wire.OpWelcome)
+		return p
 	},
 	do: []way[*WireClient]{{route{publish, "PUBLISH", "OPEN PUBLISH"}, func(p *WireClient, c *cell) ([]string, error) {
 		defer context.AfterFunc(c.ctx, func() { _ = p.Conn.Close() })()

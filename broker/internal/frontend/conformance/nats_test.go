@@ -4,6 +4,7 @@ package conformance_test
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ var natsDoor = &adapter[*natsConn]{
 	description: description{
 		name: "NATS",
 		requests: func(t *testing.T) []string {
-			return slices.Concat(inSource(t, "../../../nats/*.go", `\{name: "([A-Z.]+)",`), inSource(t, "../../../nats/internal/protocol/*.go", `\{"([A-Z]+)", Verb`))
+			return slices.Concat(inSource(t, "../nats/*.go", `\{name: "([A-Z.]+)",`), inSource(t, "../../natscodec/protocol/*.go", `\{"([A-Z]+)", Verb`))
 		},
 		lacks: map[operation]string{put: "clients of key-value stores publish", restore: "the node has no snapshots of JetStream"},
 		beside: map[string]string{
@@ -112,9 +113,13 @@ type natsMessage struct{ sid, reply, head, data string }
 func dialNATS(u *user) *natsConn {
 	var secure func(net.Conn) net.Conn
 	if u.certs != "" {
-		secure = NatsTLS(u.t, u.certs)
+		secure = func(c net.Conn) net.Conn { return tls.Client(c, u.tls("")) }
 	}
-	c := ConnectNATS(u.t, u.node, "", secure)
+	options := ""
+	if u.token != nil {
+		options = fmt.Sprintf(`,"auth_token":%q`, u.token)
+	}
+	c := ConnectNATS(u.t, u.node, options, secure)
 	c.Expect("PONG")
 	return &natsConn{NatsClient: c}
 }
@@ -212,7 +217,7 @@ func decode(m natsMessage, err error) ([]string, error) {
 	case noLeader:
 		err = fmt.Errorf("%s (%s)", e.Description, idOf(wire.CodeNotLeader))
 	default:
-		err = fmt.Errorf("%d %s", e.Number, e.Description)
+		err = fmt.Errorf("%d %s (status %d)", e.Number, e.Description, e.Code)
 	}
 	return values(answer.Message.Data), err
 }

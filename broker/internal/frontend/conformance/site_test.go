@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -94,14 +95,31 @@ func (s *site) audited(t *testing.T, who string) (entries []access.AuditEntry) {
 type user struct {
 	t      *testing.T
 	node   *node.Node
-	certs  string // directory; empty in an open cluster
-	pinned bool   // it reaches no other node
+	certs  string       // directory; empty in an open cluster
+	token  *creds.Token // if not nil, the user sends it instead of the certificate
+	pinned bool         // it reaches no other node
 }
 
+// tls configures a connection. Clients of NATS and Kafka name no protocol.
 func (u *user) tls(protocol string) *tls.Config {
 	dir, err := creds.Open(u.certs, creds.Client)
 	if err != nil {
 		u.t.Fatal(err)
 	}
-	return dir.ClientConfig("127.0.0.1", protocol)
+	config := dir.ClientConfig("127.0.0.1", protocol)
+	if u.token != nil {
+		config.GetClientCertificate = nil
+	}
+	if protocol == "" {
+		config.NextProtos = nil
+	}
+	return config
+}
+
+// authorize adds the user's token to a request, and returns the request.
+func (u *user) authorize(r *http.Request) *http.Request {
+	if u.token != nil {
+		r.Header.Set("Authorization", "Bearer "+u.token.String())
+	}
+	return r
 }

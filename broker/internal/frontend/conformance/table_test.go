@@ -47,6 +47,8 @@ const (
 	readsNothing   = "it reads no stored record"
 	storesNothing  = "it stores no record"
 	usesNoConsumer = "it uses no stored consumer"
+	sharesNothing  = "it uses no client inside the node"
+	oldDelay       = "the cluster that first stored the record has admitted its delay"
 	ownRecord      = "the door makes the record, with the subject of the store and without headers of the client"
 )
 
@@ -119,6 +121,36 @@ var table = []behaviour{
 	{"expired record", "secure", []row{
 		on(missesExpired, reads),
 		not("it returns no record", writes, removals, changes),
+	}},
+	{"empty partition", "secure", []row{
+		on(readsBesideEmpty, reads),
+		not(readsNothing, writes, removals, changes),
+	}},
+	{"delayed record", "secure", []row{
+		on(onlyQueuesWait, reads),
+		on(storesDelay, only(publish)),
+		not(ownRecord, only(put)),
+		not(oldDelay, only(restore)),
+		not(storesNothing, removals, changes),
+	}},
+	{"delay beyond retention", "secure", []row{
+		on(refusesLongDelay, only(publish)),
+		not(ownRecord, only(put)),
+		not(oldDelay, only(restore)),
+		not(storesNothing, reads, removals, changes),
+	}},
+	{"replaced certificate", "secure", []row{
+		on(replacesCertificate, reads, writes),
+		not(sharesNothing, removals, changes),
+	}},
+	{"replaced token", "secure", []row{
+		on(replacesToken, reads, writes),
+		not(sharesNothing, removals, changes),
+	}},
+	{"client beside a refused one", "secure", []row{
+		on(publishesBesideDenied, only(publish)),
+		on(succeedsBesideDenied, reads, only(put, restore)),
+		not(sharesNothing, removals, changes),
 	}},
 	{"full disk", "single", []row{
 		on(refusesWhenFull, writes, only(createStream)),
@@ -307,7 +339,7 @@ func keepsKey(c *cell) {
 	} else {
 		_ = c.refused()
 	}
-	got, err := dialNative(&user{t: c.t, node: c.user.node, certs: c.site.admin}).KV(c.name).Get(c.ctx, key)
+	got, err := c.asAdmin().KV(c.name).Get(c.ctx, key)
 	if err != nil || string(got.Value) != target {
 		c.t.Errorf("the key has the value %q, %v", got.Value, err)
 	}
