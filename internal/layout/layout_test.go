@@ -71,6 +71,7 @@ var unimportable = []string{"cmd", "test", "bench", "docs/examples"}
 
 type listed struct {
 	ImportPath     string
+	Name           string
 	Dir            string
 	GoFiles        []string
 	IgnoredGoFiles []string
@@ -85,7 +86,7 @@ type listed struct {
 func list(t *testing.T, args ...string) []listed {
 	t.Helper()
 	// Without a list of fields, go list also finds out which packages are stale, and for that it reads all their files.
-	const fields = "ImportPath,Dir,GoFiles,IgnoredGoFiles,Imports,TestImports,XTestImports,Standard,Module"
+	const fields = "ImportPath,Name,Dir,GoFiles,IgnoredGoFiles,Imports,TestImports,XTestImports,Standard,Module"
 	cmd := exec.Command("go", append([]string{"list", "-json=" + fields}, args...)...)
 	cmd.Dir = "../.."
 	var stderr bytes.Buffer
