@@ -3,9 +3,11 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -35,7 +37,7 @@ func (c copyCase) prepare(t *testing.T) (w *world, learner *machine) {
 		w.compactAll(producer)
 	}
 	w.machines[2].setRoutes(zoneLink(c.link))
-	time.Sleep(5 * time.Second)
+	time.Sleep(5 * time.Second) // the nodes estimate the round trip over a period
 	return w, w.machines[2]
 }
 
@@ -46,10 +48,28 @@ func (w *world) compactAll(c *client.Client) {
 		return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
 			Name: "a", Key: []byte("key"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}}))
 	}), "erase")
-	time.Sleep(30 * time.Second)
-	if b := w.leader("a").replicaOfA().Raft.Log().Bounds(); b.Settled < b.End {
-		w.t.Fatalf("the leader still has entries: %+v", b)
-	}
+	w.await("compact", 30*time.Second, func() error {
+		if b := w.leader("a").replicaOfA().Raft.Log().Bounds(); b.Settled < b.End {
+			return fmt.Errorf("the leader still has entries: %+v", b)
+		}
+		for _, m := range w.machines {
+			if m.node() == nil {
+				return nil // the erasure ends when that node is back
+			}
+		}
+		return w.erased("to be erased")
+	})
+}
+
+// awaitCopied waits until a running copy has brought a text to the learner's disk.
+func (w *world) awaitCopied(learner *machine, text string) {
+	w.t.Helper()
+	w.until("copy", func() bool {
+		p, disk := learner.replicaOfA(), learner.disk.Files()
+		return p != nil && p.Raft.Importing() && slices.ContainsFunc(disk.Files(), func(name string) bool {
+			return bytes.Contains(disk.ReadFile(name), []byte(text))
+		})
+	})
 }
 
 // addReplica waits until the learner has a vote, and returns how long that took after it had opened its log.
@@ -57,16 +77,13 @@ func (w *world) addReplica(learner *machine, limit time.Duration) time.Duration 
 	w.t.Helper()
 	w.ok(w.machines[0].setReplicas("a", 3), "update")
 	end := time.Now().Add(limit)
-	for learner.replicaOfA() == nil && time.Now().Before(end) {
-		time.Sleep(10 * time.Millisecond)
-	}
-	for began := time.Now(); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if _, voters := w.machines[0].replicaOfA().Raft.Group().Quorum(); voters == 3 {
-			return time.Since(began)
-		}
-	}
-	w.t.Fatalf("no vote after %v: %v", limit, w.settled())
-	return 0
+	w.catch("open", limit, 10*time.Millisecond, func() bool { return learner.replicaOfA() != nil })
+	began := time.Now()
+	w.catch("vote", time.Until(end), 10*time.Millisecond, func() bool {
+		_, voters := w.machines[0].replicaOfA().Raft.Group().Quorum()
+		return voters == 3
+	})
+	return time.Since(began)
 }
 
 func produceUntil(ctx context.Context, c *client.Client, every time.Duration, size int) {
@@ -76,7 +93,7 @@ func produceUntil(ctx context.Context, c *client.Client, every time.Duration, si
 }
 
 func (m *machine) resetUntil(ctx context.Context, every time.Duration) {
-	for ; ctx.Err() == nil; time.Sleep(every) {
+	for tick := time.Tick(every); ctx.Err() == nil; <-tick {
 		m.run.host.Reset()
 	}
 }
@@ -157,7 +174,7 @@ func TestErasureDuringAnInterruptedCopy(t *testing.T) {
 	w.compactAll(c)
 	learner.setRoutes(zoneLink(200 << 10))
 	w.ok(w.machines[0].setReplicas("a", 3), "update")
-	time.Sleep(10 * time.Second)
+	w.awaitCopied(learner, "a secret of Ann")
 	learner.isolate()
 	time.AfterFunc(20*time.Second, func() {
 		if !learner.replicaOfA().Raft.Importing() {
@@ -183,10 +200,7 @@ func TestRetentionDuringAnInterruptedCopy(t *testing.T) {
 			}
 			fill()
 			w.ok(w.machines[0].setReplicas("a", 3), "update")
-			time.Sleep(10 * time.Second)
-			if !learner.replicaOfA().Raft.Importing() {
-				t.Fatal("no copy is running")
-			}
+			w.awaitCopied(learner, string(must(c.Fetch(w.ctx, "a", 0, client.FromOffset(30))).Records[0].Key))
 			learner.kill()
 			start := leader.Log().Bounds().Settled
 			if pastSnapshot {
@@ -195,7 +209,7 @@ func TestRetentionDuringAnInterruptedCopy(t *testing.T) {
 				start = leader.Log().Bounds().End - 5
 			}
 			w.ok(leader.DeleteBelow(start), "delete")
-			time.Sleep(5 * time.Second)
+			w.until("delete", func() bool { return leader.Log().Bounds().Start >= start })
 			learner.setRoutes(LAN)
 			learner.start()
 			w.await("copy", patience, func() error {

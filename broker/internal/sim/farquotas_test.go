@@ -19,8 +19,10 @@ func TestFarNodesRaceForAQuota(t *testing.T) {
 	w, _, _ := newTLSCluster(t, 3)
 	w.spreadNodes(Link{roundTrip / 2, 1, LAN.BytesPerSecond})
 	w.ok(w.machines[0].node().Catalog.SetQuota(w.ctx, auth.Quota{Who: "team", Limits: auth.Amounts{auth.Streams: 1}}), "quota")
+	for _, m := range w.machines {
+		w.until("quota", func() bool { return len(m.node().Engine.Usage.Tabs()) > 0 })
+	}
 	for round := range w.machines {
-		time.Sleep(5 * time.Second)
 		ctx, cancel := context.WithTimeout(w.ctx, 12*roundTrip)
 		var all sync.WaitGroup
 		var winners atomic.Int32

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -23,72 +24,73 @@ func (w *world) beginErasure(at *machine, r *adminv1.EraseRecordsRequest) {
 	}), "erase")
 }
 
-// The entry of an erasure waits for minutes, because a large record fills the follower's link.
-func TestErasureAtAFollowerThatLags(t *testing.T) {
+// withLaggingFollower runs a test in which a deletion of Ann's record waits for minutes, because a large record fills
+// the follower's link. prepare returns the deletion. In a second run, the follower is partitioned during the deletion.
+func withLaggingFollower(t *testing.T, large int, prepare func(w *world, leader *machine) func(),
+	check func(w *world, follower *machine)) {
 	for _, away := range []bool{false, true} {
 		t.Run(fmt.Sprint("away=", away), func(t *testing.T) {
 			w, leader, follower := newZones(t)
 			c := w.connect()
 			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("ann"), Value: []byte("a secret of Ann")}))
 			must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte("other")}))
-			time.Sleep(time.Second)
+			remove := prepare(w, leader)
+			w.await("replicate", patience, w.settled)
 			w.narrowTo(follower, 8<<10)
-			must(c.Publish(w.ctx, sized(800<<10)))
+			must(c.Publish(w.ctx, sized(large)))
+			p := follower.replicaOfA()
 			if away {
 				follower.isolate()
-				time.Sleep(5 * time.Second)
+				w.until("partition", func() bool { return p.CutOff() && follower.node().CutOff() })
 			}
-			w.beginErasure(leader, &adminv1.EraseRecordsRequest{Key: []byte("ann")})
+			remove()
 			if away {
 				w.net.Heal()
 				w.narrowTo(follower, 8<<10)
-				time.Sleep(15 * time.Second)
+				w.await("return", 15*time.Second, func() error {
+					if !p.Serves() || p.CutOff() || follower.node().CutOff() || !leader.node().Knows(3) {
+						return errors.New("the follower is not back")
+					}
+					if !p.Hides() {
+						return errors.New("the follower does not know of the deletion")
+					}
+					return nil
+				})
 			}
-
-			there := must(client.Connect(w.ctx, follower.address(), client.WithDialer(w.newHost().DialContext), client.WithLocalReads()))
-			defer there.Close()
-			if high := follower.replicaOfA().High(); high != 2 {
-				t.Fatalf("the follower has %d records, want it to lag with 2", high)
-			}
-			if got := must(there.Fetch(w.ctx, "a", 0)).Records; len(got) == 0 || got[0].Offset != 1 {
-				t.Errorf("got %d records, want those from offset 1", len(got))
-			}
-			if p := must(there.Stream(w.ctx, "a")).Partitions[0]; p.Leader == 0 || p.HighWatermark != 3 {
-				t.Errorf("got %+v, want a leader and 3 records", p)
-			}
+			check(w, follower)
 			w.await("erase", 10*time.Minute, func() error { return w.erased("a secret of Ann") })
 		})
 	}
 }
 
+func TestErasureAtAFollowerThatLags(t *testing.T) {
+	withLaggingFollower(t, 800<<10, func(w *world, leader *machine) func() {
+		return func() { w.beginErasure(leader, &adminv1.EraseRecordsRequest{Key: []byte("ann")}) }
+	}, func(w *world, follower *machine) {
+		there := must(client.Connect(w.ctx, follower.address(), client.WithDialer(w.newHost().DialContext), client.WithLocalReads()))
+		defer there.Close()
+		if high := follower.replicaOfA().High(); high != 2 {
+			w.t.Fatalf("the follower has %d records, want it to lag with 2", high)
+		}
+		if got := must(there.Fetch(w.ctx, "a", 0)).Records; len(got) == 0 || got[0].Offset != 1 {
+			w.t.Errorf("got %d records, want those from offset 1", len(got))
+		}
+		if p := must(there.Stream(w.ctx, "a")).Partitions[0]; p.Leader == 0 || p.HighWatermark != 3 {
+			w.t.Errorf("got %+v, want a leader and 3 records", p)
+		}
+	})
+}
+
 func TestNATSDeleteAtAFollowerThatLags(t *testing.T) {
-	for _, away := range []bool{false, true} {
-		t.Run(fmt.Sprint("away=", away), func(t *testing.T) {
-			w, leader, follower := newZones(t)
-			c := w.connect()
-			for _, value := range []string{"to be deleted", "other"} {
-				must(c.Publish(w.ctx, client.Message{Subject: "a", Value: []byte(value)}))
-			}
-			stream := must(w.connectNATS(leader.ip.String()+natsPort).Stream(w.ctx, "a"))
-			time.Sleep(time.Second)
-			w.narrowTo(follower, 8<<10)
-			must(c.Publish(w.ctx, sized(400<<10)))
-			if away {
-				follower.isolate()
-				time.Sleep(5 * time.Second)
-			}
-			w.ok(stream.DeleteMsg(w.ctx, 1), "delete")
-			if away {
-				w.net.Heal()
-				w.narrowTo(follower, 8<<10)
-				time.Sleep(15 * time.Second)
-			}
-			if got := must(w.connect(client.WithZone(follower.zone())).Fetch(w.ctx, "a", 0)).Records; len(got) != 1 || got[0].Offset != 1 {
-				t.Errorf("got %d records, want only that at offset 1", len(got))
-			}
-			w.await("erase", 10*time.Minute, func() error { return w.erased("to be deleted") })
-		})
-	}
+	withLaggingFollower(t, 400<<10, func(w *world, leader *machine) func() {
+		stream := must(w.connectNATS(leader.ip.String()+natsPort).Stream(w.ctx, "a"))
+		return func() { w.ok(stream.DeleteMsg(w.ctx, 1), "delete") }
+	}, func(w *world, follower *machine) {
+		got := must(w.connect(client.WithZone(follower.zone())).Fetch(w.ctx, "a", 0)).Records
+		if len(got) != 1 || got[0].Offset != 1 {
+			w.t.Errorf("got %d records, want only that at offset 1", len(got))
+		}
+	})
 }
 
 // The follower lacks the records that have replaced the first value. That value must not survive the erasure there.
@@ -104,24 +106,29 @@ func TestErasureRestoresNoReplacedValue(t *testing.T) {
 			put("a.x", "ann", "Ann's first")
 			put("a.y", "ann", "Ann's second")
 			put("a.y", "", "no key")
-			time.Sleep(time.Second)
+			w.await("replicate", patience, w.settled)
 			if w.narrowTo(follower, 8<<10); name == "down" {
 				follower.kill()
 			}
 			must(c.Publish(w.ctx, sized(missed)))
 			put("a.y", "ann", "Ann's third")
 			w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
-			time.Sleep(20 * time.Second)
-			if left := must(leader.replicaOfA().Latest.Get(nil, "a.y", 1)); len(left) > 0 {
-				t.Error("the record without a key waits for the follower")
-			}
-			if name == "down" {
+			w.await("erase", 20*time.Second, func() error {
+				if left := must(leader.replicaOfA().Latest.Get(nil, "a.y", 1)); len(left) > 0 {
+					return errors.New("the record without a key waits for the follower")
+				}
+				if name != "down" {
+					return nil
+				}
 				left, _ := leader.node().Jobs.Erasures(w.ctx, leader.replicaOfA().Stream())
 				for _, r := range left[0].Replicas {
 					if r.Reachable && r.Reason == "" {
-						t.Errorf("node %d does not say why it waits", r.Node)
+						return fmt.Errorf("node %d does not say why it waits", r.Node)
 					}
 				}
+				return nil
+			})
+			if name == "down" {
 				follower.start()
 			}
 			w.await("erase", 5*time.Minute, func() error { return w.erased("Ann's") })
@@ -140,12 +147,12 @@ func TestErasureWaitsForAReplicaThatIsAdded(t *testing.T) {
 	}
 	must(c.Publish(w.ctx, client.Message{Subject: "a.y", Key: []byte("ann"), Value: []byte("Ann's second")}))
 	w.machines[2].setRoutes(zoneLink(200 << 10))
-	time.Sleep(time.Second)
+	w.await("replicate", patience, w.settled)
 	leader.replicaOfA().Latest.Refresh(func() bool { // the sweep begins, and waits for this
 		w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
-		time.Sleep(2 * time.Second)
+		w.until("sweep", func() bool { b := leader.replicaOfA().Raft.Log().Bounds(); return b.Settled == b.End })
 		w.ok(leader.setReplicas("a", 3), "update")
-		time.Sleep(10 * time.Second)
+		w.awaitCopied(w.machines[2], "Ann's first")
 		return false
 	})
 	if !w.machines[2].replicaOfA().Raft.Importing() {
@@ -173,7 +180,7 @@ func TestErasureAtManyReplicasThatLag(t *testing.T) {
 	w.ok(w.admin(leader, func(ctx context.Context, c *grpc.ClientConn) error {
 		return errorOf(adminv1.NewClusterServiceClient(c).TransferLeadership(ctx, &adminv1.TransferLeadershipRequest{Stream: "a", To: 1}))
 	}), "transfer")
-	time.Sleep(time.Second)
+	w.await("replicate", patience, w.settled)
 	w.narrowTo(follower, 256<<10)
 	fill("a", 20<<10)
 	w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.secret"})

@@ -5,10 +5,12 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/disk"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -26,12 +28,25 @@ func (m *machine) zero(f frame) {
 	m.disk.Files().WriteFile(f.file, b)
 }
 
+// awaitCommitsNoted waits until each running replica of stream a has noted, outside its log, all that is committed.
+func (w *world) awaitCommitsNoted() {
+	w.t.Helper()
+	leader := w.leader("a").replicaOfA()
+	for _, m := range w.machines {
+		w.until("note", func() bool {
+			return m.replica(1, 0) == nil || slices.ContainsFunc(m.node().Disk.Data.ReadCommits(), func(c disk.Commit) bool {
+				return c.Group == leader.Group && uint64(c.End) == leader.High()
+			})
+		})
+	}
+}
+
 func TestVanishedEndOfALog(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	w.machines[2].stop()
 	w.publishNamed(acked, "first", "second")
-	time.Sleep(time.Second)
+	w.awaitCommitsNoted()
 	w.machines[0].kill()
 	w.machines[1].zeroFrom("first")
 	w.machines[1].start()
@@ -40,7 +55,7 @@ func TestVanishedEndOfALog(t *testing.T) {
 	w.recoversWith(acked)
 
 	w.publishNamed(acked, "third", "fourth")
-	time.Sleep(time.Second)
+	w.awaitCommitsNoted()
 	for _, m := range w.machines {
 		m.zeroFrom("third")
 	}
@@ -55,7 +70,7 @@ func TestVanishedEndAcrossAnElection(t *testing.T) {
 	leader := w.leader("a")
 	w.ok(leader.replica(1, 0).Raft.Group().Transfer(w.ctx, w.machines[leader.id%3].node().Self), "transfer")
 	w.publishNamed(acked, "third")
-	time.Sleep(time.Second)
+	w.awaitCommitsNoted()
 	for _, m := range w.machines {
 		m.zeroFrom("second")
 	}
@@ -67,7 +82,7 @@ func TestEndsVanishUnevenly(t *testing.T) {
 	w, acked := newCluster(t, 3), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	w.publishNamed(acked, "first", "record-1", "record-2", "record-3")
-	time.Sleep(time.Second)
+	w.awaitCommitsNoted()
 	for _, m := range w.machines {
 		m.zeroFrom(fmt.Sprint("record-", m.id))
 	}
@@ -84,7 +99,7 @@ func TestWholeLogVanishes(t *testing.T) {
 		w, acked := newCluster(t, 3), ledger{}
 		w.create(&adminv1.Stream{Name: "a"})
 		w.publishNamed(acked, "first")
-		time.Sleep(time.Second)
+		w.awaitCommitsNoted()
 		for _, m := range w.machines[:victims] {
 			m.kill()
 			m.zero(m.frames("partitions/")[0])
@@ -138,14 +153,15 @@ func TestReturningReplicaIsNoOldCopy(t *testing.T) {
 	w, acked := newCluster(t, 4), ledger{}
 	w.create(&adminv1.Stream{Name: "a"})
 	w.publishMore(w.connect(), "a", 200, acked)
-	time.Sleep(time.Second)
+	w.awaitCommitsNoted()
 	m := w.machines[0]
 	m.disk.Files().WriteFile("partitions.seen", m.disk.Files().ReadFile("partitions.seen")) // as the kernel does in time
 	w.placeOn("a", 2, 3, 4)
 	w.ok(m.node().Catalog.MoveReplicas(w.ctx, []cluster.Move{{Group: 1, Target: []uint64{1, 2, 3}}}), "move")
-	for p := m.replica(1, 0); p == nil || p.Raft.Log().Bounds().Last == 0; p = m.replica(1, 0) {
-		time.Sleep(100 * time.Microsecond)
-	}
+	w.catch("entry", patience, 100*time.Microsecond, func() bool {
+		p := m.replica(1, 0)
+		return p != nil && p.Raft.Log().Bounds().Last > 0
+	})
 	image := m.disk.Snapshot()
 	image.files = m.disk.Files().Image(0)
 	m.cutPower()

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"net/netip"
@@ -124,6 +125,27 @@ func (w *world) await(kind string, limit time.Duration, check func() error) {
 	if err := within(limit, check); err != nil {
 		w.fail(kind, "after %v: %v", limit, err)
 		w.t.FailNow()
+	}
+}
+
+// until waits for an event.
+func (w *world) until(event string, happened func() bool) {
+	w.t.Helper()
+	w.await(event, patience, func() error {
+		if !happened() {
+			return errors.New("it has not happened")
+		}
+		return nil
+	})
+}
+
+// catch returns at most one step after an event. The steps of await and until grow.
+func (w *world) catch(event string, limit, step time.Duration, happened func() bool) {
+	w.t.Helper()
+	for began, tick := time.Now(), time.Tick(step); !happened(); <-tick {
+		if time.Since(began) >= limit {
+			w.t.Fatalf("no %s after %v: %v", event, limit, w.settled())
+		}
 	}
 }
 
