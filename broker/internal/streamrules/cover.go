@@ -43,6 +43,15 @@ func (s *Stream) Near(from uint64) bool {
 // The rules apply in the order of the log, so it reads from there to the end into a second Stream, a build. Meanwhile
 // the index keeps serving. After an error of the log, the next call continues the build.
 func (s *Stream) Cover(from uint64) error {
+	err := s.coverBeside(from)
+	if isFull(err) {
+		return s.coverAlone(from)
+	}
+	return err
+}
+
+// coverBeside is the first attempt of Cover, which holds up no other caller.
+func (s *Stream) coverBeside(from uint64) error {
 	for {
 		r, _, ok := s.missing(from)
 		if !ok {
@@ -54,7 +63,8 @@ func (s *Stream) Cover(from uint64) error {
 		}
 		switch err := s.finish(b); {
 		case isFull(err):
-			return s.coverAlone(from)
+			s.closeBuilds(0)
+			return err
 		case err != nil && (!b.closed.Load() || s.closed.Load()): // otherwise another caller has closed the build
 			return err
 		}
@@ -72,7 +82,6 @@ func isFull(err error) bool {
 func (s *Stream) coverAlone(from uint64) error {
 	s.alone.Lock()
 	defer s.alone.Unlock()
-	s.closeBuilds(0)
 	r, _, ok := s.missing(from)
 	if !ok {
 		return nil
@@ -81,6 +90,7 @@ func (s *Stream) coverAlone(from uint64) error {
 	if s.refused.applies(r, began) {
 		return s.refused.err
 	}
+	s.closeBuilds(0)
 	b := open(s.log, s.budget, r.Start)
 	s.Mu.Lock()
 	b.replaces, s.builds = s.memory, append(s.builds, b)

@@ -290,10 +290,10 @@ func TestBuildWithoutMemory(t *testing.T) {
 	if e, _ := s.Estimate(); e == nil || s.Due() || s.budget.Used() != used {
 		t.Errorf("%+v, due %t, %d bytes more", e, s.Due(), s.budget.Used()-used)
 	}
-	for _, wait := range []time.Duration{0, time.Minute} {
+	for i, wait := range []time.Duration{0, 0, time.Minute} { // Tend has not tried alone, which holds up other builds
 		l.waited += wait
 		l.reads.Store(0)
-		if err := s.Cover(0); !isFull(err) || (l.reads.Load() > 0) != (wait > 0) {
+		if err := s.Cover(0); !isFull(err) || (l.reads.Load() > 0) != (i != 1) {
 			t.Errorf("after %v: %d reads, %v", wait, l.reads.Load(), err)
 		}
 	}

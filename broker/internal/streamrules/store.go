@@ -119,7 +119,7 @@ func (s *Stream) needsTending() bool {
 // goroutine at a time may call it.
 func (s *Stream) Tend(ctx context.Context, publish Publish) error {
 	if s.wanted.Swap(false) && !s.tooLarge.Load() {
-		s.tooLarge.Store(isFull(s.Cover(0))) // after another error, the next Estimate asks again
+		s.tooLarge.Store(isFull(s.coverBeside(0))) // after another error, the next Estimate asks again
 	}
 	for needed := s.needsTending(); needed && s.log.Leads(); {
 		r := s.Rules()
