@@ -65,4 +65,5 @@ func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
 	// The nodes take only half of what is left, because stored lacks the records that are on their way to the logs.
 	most := limits[auth.StoredBytes]
 	t.stored, t.room = stored, float64(most-min(stored, most))/nodes/2
+	t.granted = t.room
 }

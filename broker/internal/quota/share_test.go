@@ -89,3 +89,14 @@ func TestNoQuotaCostsNoMemory(t *testing.T) {
 		t.Errorf("%v allocations for a batch", n)
 	}
 }
+
+func TestLateRefundGivesNoRoom(t *testing.T) {
+	var b Book
+	b.Set([]auth.Quota{{Who: "shop", Limits: auth.Amounts{auth.StoredBytes: 1000}}}, nil, 1)
+	b.Tabs()[0].Share(nil, 900, time.Now())
+	m := b.Meter("shop")
+	m.Charge(Store, -1, -1e6)
+	if m.Charge(Store, 1, 100); m.Delay(Store) == 0 {
+		t.Error("the client may store more than its quota")
+	}
+}

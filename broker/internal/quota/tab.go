@@ -24,6 +24,7 @@ type Tab struct {
 	buckets [rates]bucket
 	stored  uint64  // bytes in the cluster at the last settlement
 	room    float64 // bytes that this node may store until the next one
+	granted float64 // room at the start of the period
 	hits    auth.Amounts
 	hitAt   [len(auth.Amounts{})]time.Time
 }
@@ -61,7 +62,7 @@ func (t *Tab) set(limits auth.Amounts, holders []string, nodes int) {
 		}
 	}
 	if limits[auth.StoredBytes] != before[auth.StoredBytes] {
-		t.room = 0
+		t.room, t.granted = 0, 0
 	}
 }
 
@@ -91,7 +92,7 @@ func (t *Tab) charge(f Flow, records, bytes float64, now time.Time) {
 	t.buckets[ofBytes].take(bytes, now)
 	t.buckets[ofRecords].take(records, now)
 	if f == Store {
-		t.room -= bytes
+		t.room = min(t.room-bytes, t.granted) // a refund may be for an earlier period
 	}
 }
 

@@ -364,7 +364,9 @@ func (p *publication) refuse(err error) {
 		return
 	}
 	_, usual := errors.AsType[*jsapi.Error](err)
-	p.notStored(usual) // such an error comes while store runs, or after keep
+	if !errors.Is(err, client.ErrUnknownOutcome) {
+		p.notStored(usual) // such an error comes while store runs, or after keep
+	}
 	if p.reply == "" {
 		if !usual || err == p.target.refuse {
 			p.conn.violates("Publish", p.Subject, e)
