@@ -47,14 +47,14 @@ func openReader(ctx context.Context, conn *grpc.ClientConn) error {
 
 func TestMemoryOfReaders(t *testing.T) {
 	t.Parallel()
-	_, conn := nodeWithMemory(t, "1GiB")
+	_, conn := nodeWithMemory(t, "96MiB") // an eighth of what 5,000 readers need
 	ctx := harness.Context(t)
 	var err error
 	readers := -1
 	for ; err == nil && readers < 1000; readers++ {
 		err = openReader(ctx, conn)
 	}
-	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "memory.limit") || readers < 180 || readers > 192 {
+	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "memory.limit") || readers < 625 || readers > 768 {
 		t.Errorf("after %d readers: %v", readers, err)
 	}
 }

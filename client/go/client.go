@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
 )
 
 // DefaultPort is the port that the client uses if an address has none.
@@ -24,6 +26,7 @@ const DefaultPort = "7420"
 // client also leaves a node that is cut off from the other nodes.
 type Client struct {
 	cfg       config
+	shared    bool // it runs inside a node, for many callers
 	proof     proof
 	addresses []string     // the addresses given to Connect
 	seed      maphash.Seed // decides the order in which this client tries nodes
@@ -86,7 +89,7 @@ type Server struct {
 // The addresses may be forwarded ports, or a TCP load balancer that spreads connections over all nodes.
 // ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
-	c := &Client{cfg: defaults()}
+	c := &Client{cfg: defaults(), shared: link.IsShared(ctx)}
 	for _, o := range opts {
 		o(&c.cfg)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // mostDrops bounds the round trips for a batch with many denied subjects. After them it fails as a whole, unless it has
-// a record of Publish.
+// a record of Publish, or the client is shared.
 const mostDrops = 16
 
 // dropRefusedLocked fails only those records of a batch that a refusal is about, because they may come from different
@@ -19,7 +19,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if b.count == 1 || b.whole || b.maybeStored || e.Value == 0 || e.Code != wire.CodeDenied && !wire.IsNeverDue(e) {
 		return false
 	}
-	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 {
+	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 && !p.c.shared {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // see putHeader

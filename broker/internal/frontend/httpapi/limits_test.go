@@ -3,6 +3,7 @@
 package httpapi_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -93,4 +94,16 @@ func TestProducersOfDeletedStreamsEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	Expect(t, n, Figures{"tidewire_producers": 0})
+}
+
+// With a key, a record needs the permission for the bucket.
+func TestManyDeniedSubjectsFailAlone(t *testing.T) {
+	n, u := visitSecure(t, func(*env.Config) {})
+	CreateOn(t, n, cluster.StreamSpec{Name: "a", KeepLatest: 1})
+	AddRules(t, n, Allow("shop", auth.RightPublish, "a.>"))
+	lines := strings.Repeat(`{"subject":"a.allowed","value":""}`+"\n", 2)
+	for i := range 40 {
+		lines += fmt.Sprintf(`{"subject":"a.%d","key":"k","value":""}`+"\n", i)
+	}
+	u.do(403, "POST /v1/publish", lines, "Authorization", "Bearer "+AddToken(t, n, "shop").String()).has(`"line":3,"lines":{"stored":[[1,2]]`)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/port"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -138,6 +139,6 @@ const closeTimeout = 100 * time.Millisecond
 // Connect makes a client for a Pool. Its callers count what they publish in the transit budget. The client has room for
 // all of that, so that a partition without a leader holds up no other.
 func Connect(ctx context.Context, address, name string, dial client.DialFunc, budgets *memory.Memory) (*client.Client, error) {
-	return client.Connect(ctx, address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
+	return client.Connect(link.WithShared(ctx), address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
 		client.WithLocalReads(), client.WithMaxInFlight(int(min(budgets.Transit.Limit(), 1<<30))))
 }
