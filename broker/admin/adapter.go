@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/capacity"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -97,7 +97,7 @@ func (a *adapter) Forecast() *adminv1.Forecast {
 	return a.cfg.Forecast()
 }
 
-func (a *adapter) Outlook(ctx context.Context) (*capacity.Cluster, error) {
+func (a *adapter) Outlook(ctx context.Context) (*outlook.Cluster, error) {
 	if a.cfg.Outlook == nil {
 		return nil, status.Error(codes.Unimplemented, "this server has no forecast of the cluster")
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -64,7 +64,7 @@ type fullNode interface {
 	// Forecast returns the latest forecast of the node, or nil. The server must not change it.
 	Forecast() *adminv1.Forecast
 	// Outlook and AskClients ask all nodes.
-	Outlook(context.Context) (*capacity.Cluster, error)
+	Outlook(context.Context) (*outlook.Cluster, error)
 	AskClients(context.Context, *roster.Query) (roster.Answer, error)
 	// Removals returns a number that changes when single records of a stream are removed by their offsets.
 	Removals(context.Context, *cluster.Stream) (uint64, error)

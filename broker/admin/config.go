@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -53,7 +53,7 @@ type Config struct {
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
 	// Outlook asks all nodes for their forecasts. nil: ForecastService refuses its calls.
-	Outlook func(context.Context) *capacity.Cluster
+	Outlook func(context.Context) *outlook.Cluster
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
 	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys, and lists show all consumers.

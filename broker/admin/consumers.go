@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -133,7 +133,7 @@ func sameSettings(a, b *wire.ConsumerConfig) bool {
 func separate(states []ConsumerState) (groups [][]ConsumerState) {
 	for _, c := range states {
 		same := func(other ConsumerState) bool {
-			return c.Stream.ID == other.Stream.ID || consumerauth.Reaches(c.Config.Filters, other.Stream) || consumerauth.Reaches(other.Config.Filters, c.Stream)
+			return c.Stream.ID == other.Stream.ID || scope.Reaches(c.Config.Filters, other.Stream) || scope.Reaches(other.Config.Filters, c.Stream)
 		}
 		var joined []ConsumerState
 		groups = slices.DeleteFunc(groups, func(g []ConsumerState) bool {
@@ -154,7 +154,7 @@ func separate(states []ConsumerState) (groups [][]ConsumerState) {
 // silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
 func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
 	for _, p := range silent {
-		if !consumerauth.Reaches(states[0].Config.Filters, p.Stream) {
+		if !scope.Reaches(states[0].Config.Filters, p.Stream) {
 			continue
 		}
 		name := "one of a stream that you may not see"
@@ -293,7 +293,7 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 	return all, found, silent, nil
 }
 
-func (s *Server) rightsOf(id *auth.Identity) consumerauth.Rights {
+func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 	return func(action auth.Action, resource string, subjects ...string) error {
 		return s.node.Authorize(id, action, resource, subjects...)
 	}
@@ -301,7 +301,7 @@ func (s *Server) rightsOf(id *auth.Identity) consumerauth.Rights {
 
 // usable removes the states of the streams in which a client may not use the consumer in every partition. Consumers of several programs may have the
 // same name, in different streams.
-func usable(may consumerauth.Rights, states []ConsumerState, why purpose) []ConsumerState {
+func usable(may scope.Rights, states []ConsumerState, why purpose) []ConsumerState {
 	allowed, closed := make(map[string]bool), make(map[uint64]bool) // by scope, and by stream
 	for i := range states {
 		has := states[i].Scope()
@@ -310,7 +310,7 @@ func usable(may consumerauth.Rights, states []ConsumerState, why purpose) []Cons
 		}
 		key := fmt.Sprintf("%q", has)
 		if _, asked := allowed[key]; !asked {
-			allowed[key] = consumerauth.Authorize(may, states[i].Name, &has, nil) == nil
+			allowed[key] = scope.Authorize(may, states[i].Name, &has, nil) == nil
 		}
 		if !allowed[key] {
 			closed[states[i].Stream.ID] = true

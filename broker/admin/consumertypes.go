@@ -3,7 +3,7 @@ package admin
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -19,7 +19,7 @@ type ConsumerChange struct {
 	Partition *uint32  // only in this partition of the streams; nil: in all
 	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
 	// by now. Older nodes send none.
-	Authorized []consumerauth.Consumer `json:",omitempty"`
+	Authorized []scope.Consumer `json:",omitempty"`
 }
 
 // SilentPartition is a partition without a leader that answers.
@@ -75,8 +75,8 @@ type ConsumerState struct {
 }
 
 // Scope returns what the consumer reads and writes.
-func (c *ConsumerState) Scope() consumerauth.Consumer {
-	return consumerauth.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
+func (c *ConsumerState) Scope() scope.Consumer {
+	return scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
 }
 
 // UnfinishedRecord is adminv1.UnfinishedRecord.

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -163,7 +163,7 @@ func checkErase(e *Erase, st *cluster.Stream) error {
 	if err := wire.ValidFilter(e.Subject); err != nil {
 		return badField("subject", "%v", err)
 	}
-	if !consumerauth.Reaches([]string{e.Subject}, st) {
+	if !scope.Reaches([]string{e.Subject}, st) {
 		return badField("subject", "stream %q has no such subjects: it captures %s", st.Name, captures)
 	}
 	return nil

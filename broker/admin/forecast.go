@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -20,7 +20,7 @@ func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest)
 func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*adminv1.GetForecastResponse, error) {
 	if latest == nil {
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.node.Info().ID,
-			Stored: &adminv1.RateForecast{Reason: capacity.JustStarted}}}, nil
+			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
 	}
 	hidden := s.hides(ctx)
 	out := proto.CloneOf(latest)
@@ -38,7 +38,7 @@ func (s *Server) GetClusterForecast(ctx context.Context, r *adminv1.GetClusterFo
 		return nil, err
 	}
 	out, err := all.Answer(ctx, r.Assumptions, s.hides(ctx))
-	if wrong, ok := errors.AsType[capacity.AssumptionError](err); ok {
+	if wrong, ok := errors.AsType[outlook.AssumptionError](err); ok {
 		return nil, badField("assumptions", "%s", wrong)
 	}
 	return out, err

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -59,7 +59,7 @@ func (s *Server) CheckQueue(ctx context.Context, r *adminv1.CheckQueueRequest) (
 	if err := wire.ValidSubject(r.DeadLetter); err != nil && r.DeadLetter != "" {
 		return nil, badField("dead_letter", "%v", err)
 	}
-	if err := consumerauth.Authorize(s.rightsOf(calls.Caller(ctx)), "", nil, &consumerauth.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}); err != nil {
+	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), "", nil, &scope.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}); err != nil {
 		return nil, err
 	}
 	return new(adminv1.CheckQueueResponse), nil

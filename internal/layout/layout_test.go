@@ -34,7 +34,7 @@ var rooms = map[string][]string{
 	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
-	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/capacity", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved"},
+	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved"},
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
 	"client/go/oteltrace":   {"client/go"},
@@ -56,7 +56,7 @@ var rooms = map[string][]string{
 	"internal/importnames":  {"client/go", "proto/wire"},
 	"internal/recordjson":   {"client/go", "proto/wire"},
 	"internal/kafkarecord":  {"proto/wire"},
-	"internal/capacity":     {"forecast", "proto/admin/v1"},
+	"internal/outlook":      {"forecast", "proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
 

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -43,17 +43,17 @@ type offsetRequest struct {
 	Reads     []string `json:",omitempty"` // the subjects of the stream
 
 	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has another one.
-	Judged *consumerauth.Consumer `json:",omitempty"`
+	Judged *scope.Consumer `json:",omitempty"`
 }
 
 // offsetAnswer answers an offsetRequest.
 type offsetAnswer struct {
-	Has      *consumerauth.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
-	Offset   uint64                 `json:",omitempty"`
-	Metadata []byte                 `json:",omitempty"`
-	Done     bool                   `json:",omitempty"` // false without Err: Has is not what was judged
-	Changed  string                 `json:",omitempty"` // see commitOffsetLocked
-	Err      *wire.Error            `json:",omitempty"`
+	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
+	Offset   uint64          `json:",omitempty"`
+	Metadata []byte          `json:",omitempty"`
+	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged
+	Changed  string          `json:",omitempty"` // see commitOffsetLocked
+	Err      *wire.Error     `json:",omitempty"`
 }
 
 // lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.

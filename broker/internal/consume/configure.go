@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -16,7 +16,7 @@ import (
 
 // Applicant is a client that asks to join a consumer.
 type Applicant struct {
-	May      consumerauth.Rights
+	May      scope.Rights
 	ByRules  bool // clients may have different rights
 	ReadsAll bool // the client may read every subject
 }
@@ -83,14 +83,14 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
-	if err := consumerauth.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
+	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
 	if st.FromBackup() {
 		return p, errRestoring(st)
 	}
 	for i := range elsewhere {
-		if err := consumerauth.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
+		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
 			return p, err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -34,7 +34,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		return len(others) == 0
 	})
 	found = slices.DeleteFunc(found, func(c admin.ConsumerState) bool {
-		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !consumerauth.Reaches(c.Config.Filters, here)
+		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
 	})
 	slices.SortFunc(found, func(a, b admin.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
 	if i := slices.IndexFunc(found, func(c admin.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
@@ -45,7 +45,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	// that the consumer is not new.
 	inherits := q.Config.Kind == wire.KindQueue && keptSettings(q) != 0 || q.Start.From != wire.FromFirst
 	for _, silent := range others {
-		if who.ByRules && !who.ReadsAll || inherits && consumerauth.Reaches(q.Config.Filters, silent) {
+		if who.ByRules && !who.ReadsAll || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
 		}
@@ -75,7 +75,7 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wi
 		streams = slices.Compact(slices.Sorted(slices.Values(elsewhere[i].MadeFor)))
 	default:
 		for _, st := range a.consumers.Catalog.State().Living() {
-			if st.ID != here && consumerauth.Reaches(q.Config.Filters, st) && !consumerauth.Reaches(before, st) && !slices.Contains(streams, st.ID) {
+			if st.ID != here && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(streams, st.ID) {
 				streams = append(streams, st.ID)
 			}
 		}
@@ -99,7 +99,7 @@ func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subject
 		here[c.Name] = here[c.Name] || c.Stream.ID == st.ID
 	}
 	for _, c := range all {
-		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && consumerauth.Reaches(c.Config.Filters, added) && !consumerauth.Reaches(c.Config.Filters, st) {
+		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && scope.Reaches(c.Config.Filters, added) && !scope.Reaches(c.Config.Filters, st) {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("stream %q has a consumer %q, and another consumer with that name reads the new subjects, "+
 				"so the two would become one: give the subjects to another stream", st.Name, c.Name)}
 		}

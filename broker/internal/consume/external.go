@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/importnames"
@@ -205,7 +205,7 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 }
 
 // addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
-func (s *State) addDoor(uses *consumerauth.Consumer, use *atomic.Pointer[external.Use]) {
+func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
 	s.Config.Filters, s.DeliverTo = uses.Reads, uses.DeliverTo
 	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
 		s.failure = nil

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -66,7 +66,7 @@ type Member struct {
 
 // Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the
 // client again, because the consumer may have changed since Prepare.
-func (a *Partition) Join(m *Member, q *wire.Consume, may consumerauth.Rights) (lost bool, err error) {
+func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	m.of, m.budget = a, int64(q.Credit)
@@ -79,7 +79,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may consumerauth.Rights) (l
 	case !slices.Equal(c.Config.Filters, m.Filters):
 		err = filterChanged(c.Name)
 	default:
-		err = consumerauth.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
+		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
 	}
 	if m.gone = err != nil; m.gone {
 		return false, err

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/atleader"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -69,7 +69,7 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
 	found, err := cs.elsewhere(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
-		if err = consumerauth.Authorize(who.May, name, new(found[i].Scope()), nil); err == nil && found[i].Config.Kind != wire.KindPositions {
+		if err = scope.Authorize(who.May, name, new(found[i].Scope()), nil); err == nil && found[i].Config.Kind != wire.KindPositions {
 			err = errTaken(name)
 		}
 	}
@@ -79,7 +79,7 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.
 // openOffset is an Offset that has no final answer yet.
 type openOffset struct {
 	*Offset
-	judged *consumerauth.Consumer // see offsetRequest
+	judged *scope.Consumer // see offsetRequest
 }
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
@@ -95,8 +95,8 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []
 	}
 	var open []*openOffset
 	for _, o := range offsets {
-		whole := &consumerauth.Consumer{Reads: o.Stream.AllSubjects()}
-		if o.Err = consumerauth.Authorize(who.May, r.Name, nil, whole); o.Err != nil {
+		whole := &scope.Consumer{Reads: o.Stream.AllSubjects()}
+		if o.Err = scope.Authorize(who.May, r.Name, nil, whole); o.Err != nil {
 			continue
 		}
 		if o.Err = err; len(o.Metadata) > MaxMetadataBytes {
@@ -123,7 +123,7 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 		if r.Action == fetchOffset {
 			has = has.ToLook()
 		}
-		if o.Err = consumerauth.Authorize(who.May, r.Name, &has, nil); o.Err != nil {
+		if o.Err = scope.Authorize(who.May, r.Name, &has, nil); o.Err != nil {
 			return true
 		}
 	}
@@ -209,9 +209,9 @@ func errNoLeader(st *cluster.Stream, partition uint32) *wire.Error {
 
 // WithOffsets returns the names of the consumers with positions whose offsets a client may fetch in some stream. It returns a retriable error if a
 // partition that the client may read does not answer. may writes no refusals to the audit log.
-func (cs *Consumers) WithOffsets(ctx context.Context, may consumerauth.Rights) (names []string, err error) {
-	reads := func(st *cluster.Stream, has *consumerauth.Consumer) bool {
-		return consumerauth.Authorize(may, "", has, &consumerauth.Consumer{Reads: st.AllSubjects()}) == nil
+func (cs *Consumers) WithOffsets(ctx context.Context, may scope.Rights) (names []string, err error) {
+	reads := func(st *cluster.Stream, has *scope.Consumer) bool {
+		return scope.Authorize(may, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
 	}
 	found, silent := cs.Routine(ctx)
 	for _, p := range silent {

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/saved"
@@ -36,12 +36,12 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *save
 		return err
 	}
 	uses := storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
-	if err := consumerauth.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" || !who.ByRules || who.ReadsAll {
+	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" || !who.ByRules || who.ReadsAll {
 		return err
 	}
 	others, err := cs.elsewhere(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
-		err = consumerauth.Authorize(who.May, c.Name, new(others[i].Scope()), nil)
+		err = scope.Authorize(who.May, c.Name, new(others[i].Scope()), nil)
 	}
 	return err
 }

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -38,12 +38,12 @@ func (a *Partition) Claim(name string) (release func()) {
 }
 
 // ScopeOf returns what a consumer with these settings reads and writes.
-func ScopeOf(c *wire.ConsumerConfig) *consumerauth.Consumer {
-	return &consumerauth.Consumer{Reads: c.Filters, DeadLetter: c.DeadLetter}
+func ScopeOf(c *wire.ConsumerConfig) *scope.Consumer {
+	return &scope.Consumer{Reads: c.Filters, DeadLetter: c.DeadLetter}
 }
 
 // storedScope returns what a stored consumer reads and writes; nil if c is nil.
-func storedScope(st *cluster.Stream, c *consumers.Consumer) *consumerauth.Consumer {
+func storedScope(st *cluster.Stream, c *consumers.Consumer) *scope.Consumer {
 	if c == nil {
 		return nil
 	}
@@ -75,10 +75,10 @@ func deliverSubject(note string) string {
 }
 
 // Authorize returns an error if the client of a member may not use the consumer any more.
-func (m *Member) Authorize(may consumerauth.Rights) error {
+func (m *Member) Authorize(may scope.Rights) error {
 	a := m.of
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	name := m.group.consumer.Name
-	return consumerauth.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
+	return scope.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
 }

@@ -21,10 +21,10 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -247,7 +247,7 @@ func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
 	s := startTeams(t)
 	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
 	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), admin.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
-		Authorized: []consumerauth.Consumer{{Reads: []string{"jobs.public"}}}})
+		Authorized: []scope.Consumer{{Reads: []string{"jobs.public"}}}})
 	if _, exists := consume.Of(ReplicaOn(t, s.node, s.jobs)).Stored("billing"); err != nil || len(changed) > 0 || !exists {
 		t.Errorf("changed %v, %v; the consumer exists: %t", changed, err, exists)
 	}

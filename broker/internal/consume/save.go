@@ -4,9 +4,9 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/saved"
 )
@@ -31,7 +31,7 @@ type SavedPage struct {
 // SavedConsumer is a consumer in the encoding of package saved.
 type SavedConsumer struct {
 	Name  string
-	Scope consumerauth.Consumer
+	Scope scope.Consumer
 	Data  []byte
 }
 
@@ -84,7 +84,7 @@ func (a *Partition) namesAfter(after string) (names []string, err error) {
 }
 
 // copyOf returns a consumer with its scope, or nil.
-func (a *Partition) copyOf(name string) (*saved.Consumer, *consumerauth.Consumer) {
+func (a *Partition) copyOf(name string) (*saved.Consumer, *scope.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, c := a.part.Stream(), a.state.Consumer(name)

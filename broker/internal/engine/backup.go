@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -36,7 +36,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 			return out, err
 		}
 		for _, one := range page.Consumers {
-			if after = one.Name; consumerauth.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
+			if after = one.Name; scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
 				out.Withheld = true
 			} else {
 				out.Consumers, out.Next = append(out.Consumers, one.Data), one.Name

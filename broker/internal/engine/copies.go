@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -116,7 +116,7 @@ func (c *Caller) deadLetters(ctx context.Context, st *cluster.Stream, filter str
 		if q.Config.DeadLetter == "" || !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return wire.Overlap(f, filter) }) {
 			continue
 		}
-		if consumerauth.Authorize(c.MayUnaudited, q.Name, new(q.Scope().ToLook()), nil) != nil {
+		if scope.Authorize(c.MayUnaudited, q.Name, new(q.Scope().ToLook()), nil) != nil {
 			complete = false
 			continue
 		}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -38,7 +38,7 @@ type Stored struct {
 type Kept struct {
 	Stored
 	Kind       wire.ConsumerKind
-	Scope      *consumerauth.Consumer // nil if the log does not tell
+	Scope      *scope.Consumer // nil if the log does not tell
 	Note, Mark string
 	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -117,7 +117,7 @@ func addTraffic(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uin
 			to.PublishedRecords += r.Records
 			to.PublishedBytes += r.Bytes
 			entries, waited, subscriptions = entries+r.Entries, waited+r.Waited, subscriptions+r.Subscriptions
-			published, read = capacity.Lower(published, r.SincePublished), capacity.Lower(read, r.SinceRead)
+			published, read = outlook.Lower(published, r.SincePublished), outlook.Lower(read, r.SinceRead)
 		}
 		to.Subscriptions = max(to.Subscriptions, subscriptions)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -55,7 +55,7 @@ func (a *adminNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
 	return a.manager.Memory, &a.manager.Clients, &a.manager.Usage
 }
 
-func (a *adminNode) Outlook(ctx context.Context) (*capacity.Cluster, error) {
+func (a *adminNode) Outlook(ctx context.Context) (*outlook.Cluster, error) {
 	return a.manager.outlook(ctx), nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -16,7 +16,7 @@ func (mg *Manager) LastForecast() *atomic.Pointer[adminv1.Forecast] { return &mg
 func (mg *Manager) LatestForecast() *adminv1.Forecast               { return mg.latestForecast() }
 func (mg *Manager) OpenForecasts(now time.Time) *forecasts          { return mg.openForecasts(now) }
 
-func (mg *Manager) Outlook(ctx context.Context) *capacity.Cluster { return mg.outlook(ctx) }
+func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster { return mg.outlook(ctx) }
 
 func After(now time.Time, d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -21,8 +21,8 @@ import (
 
 // outlookAnswer is the forecast of a node on its way to another.
 type outlookAnswer struct {
-	Forecast []byte           `json:"forecast"` // adminv1.Forecast; empty: there is none yet
-	Report   *capacity.Report `json:"report"`
+	Forecast []byte          `json:"forecast"` // adminv1.Forecast; empty: there is none yet
+	Report   *outlook.Report `json:"report"`
 }
 
 // answerOutlook answers AskOutlook.
@@ -35,11 +35,11 @@ func (mg *Manager) answerOutlook(context.Context, peer.Nothing) (a outlookAnswer
 }
 
 // outlook asks all nodes what they forecast.
-func (mg *Manager) outlook(ctx context.Context) *capacity.Cluster {
+func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	state := mg.Catalog.State()
-	c := &capacity.Cluster{LastNode: max(state.LastNode, mg.Identity.Node)}
+	c := &outlook.Cluster{LastNode: max(state.LastNode, mg.Identity.Node)}
 	ids := map[raft.ServerID]uint64{mg.Self: mg.Identity.Node}
 	for id, n := range state.Nodes {
 		ids[n.Server()] = id
@@ -47,8 +47,8 @@ func (mg *Manager) outlook(ctx context.Context) *capacity.Cluster {
 	for r := range peer.AskAll[outlookAnswer](ctx, mg.peers, mg.peers.Everyone(state), peer.AskOutlook, nil) {
 		c.Nodes = append(c.Nodes, outlookNode(ids[r.From], r.Reply, r.Err))
 	}
-	slices.SortFunc(c.Nodes, func(a, b capacity.Node) int { return cmp.Compare(a.ID, b.ID) })
-	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n capacity.Node) bool { return !n.Down })
+	slices.SortFunc(c.Nodes, func(a, b outlook.Node) int { return cmp.Compare(a.ID, b.ID) })
+	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n outlook.Node) bool { return !n.Down })
 	if 2*len(down) >= len(c.Nodes) {
 		for _, n := range down {
 			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is cut off", mg.Identity.Node)
@@ -56,7 +56,7 @@ func (mg *Manager) outlook(ctx context.Context) *capacity.Cluster {
 	}
 	for _, st := range state.Living() {
 		for i, p := range st.Partitions {
-			c.Partitions = append(c.Partitions, capacity.Partition{Stream: st.Name, Number: uint32(i), Group: p.Group, Limited: st.Retention != wire.Retention{}, Sealed: st.Sealed,
+			c.Partitions = append(c.Partitions, outlook.Partition{Stream: st.Name, Number: uint32(i), Group: p.Group, Limited: st.Retention != wire.Retention{}, Sealed: st.Sealed,
 				Nodes: slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(p.Joining, id) || state.GivenUp(id) })})
 		}
 	}
@@ -65,9 +65,9 @@ func (mg *Manager) outlook(ctx context.Context) *capacity.Cluster {
 }
 
 // outlookNode is what a node has answered, or why it is unknown.
-func outlookNode(id uint64, a outlookAnswer, err error) capacity.Node {
-	n := capacity.Node{ID: id, Forecast: new(adminv1.Forecast)}
-	reason := capacity.JustStarted
+func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
+	n := outlook.Node{ID: id, Forecast: new(adminv1.Forecast)}
+	reason := outlook.JustStarted
 	switch {
 	case errors.Is(err, raft.ErrRefused):
 		reason = "the node runs an older version"
@@ -83,9 +83,9 @@ func outlookNode(id uint64, a outlookAnswer, err error) capacity.Node {
 	return n
 }
 
-// placeAhead implements capacity.Cluster.Place. It asks the planner of the catalog, with a copy of the state in which the lost nodes are
+// placeAhead implements outlook.Cluster.Place. It asks the planner of the catalog, with a copy of the state in which the lost nodes are
 // being removed and the added ones have joined.
-func placeAhead(state *cluster.State, c *capacity.Cluster, lost []uint64, added int) map[uint64][]uint64 {
+func placeAhead(state *cluster.State, c *outlook.Cluster, lost []uint64, added int) map[uint64][]uint64 {
 	if len(lost) == 0 && added == 0 && state.Settled() {
 		return nil
 	}

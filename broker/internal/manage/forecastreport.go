@@ -12,13 +12,13 @@ import (
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 )
 
 // streamHere is what this node has of a stream.
 type streamHere struct {
 	*cluster.Stream
-	replicas []capacity.Replica
+	replicas []outlook.Replica
 	moved    bool      // replicas of the stream have changed their nodes
 	recent   []float64 // its rates for forecast.Present; nil until the node has measured five minutes
 
@@ -41,7 +41,7 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 			s = &streamHere{Stream: st, moved: slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return p.Moved })}
 			found[st.ID] = s
 		}
-		r := capacity.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
+		r := outlook.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
 		if b := p.Raft.Log().Bounds(); !r.Joining {
 			s.arrived, s.bytes, s.records = s.arrived+1, s.bytes+r.Bytes(), s.records+float64(p.Span(uint64(b.Start), uint64(b.End)))
 		}
@@ -62,13 +62,13 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 }
 
 // limitsOf returns what limits the size of a log.
-func limitsOf(p *replica.Partition, segment int64) capacity.Limits {
+func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
 	st, b := p.Stream(), p.Raft.Log().Bounds()
-	l := capacity.Limits{Segment: float64(segment)}
+	l := outlook.Limits{Segment: float64(segment)}
 	if !st.Sealed {
 		l.MaxAge, l.MaxBytes = st.Retention.MaxAge, float64(st.Retention.MaxBytes)
 		if records := float64(p.Span(uint64(b.Start), uint64(b.End))); records > 0 {
-			l.MaxBytes = capacity.Lower(l.MaxBytes, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
+			l.MaxBytes = outlook.Lower(l.MaxBytes, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
 		}
 	}
 	switch {
@@ -107,7 +107,7 @@ func (mg *Manager) freeBytes() float64 {
 }
 
 // report returns what the node holds, and its consumers that are behind. divide adds what it expects. window may be nil.
-func (f *forecasts) report(streams []*streamHere, window *tally, now time.Time) *capacity.Report {
+func (f *forecasts) report(streams []*streamHere, window *tally, now time.Time) *outlook.Report {
 	behind := make(map[string][]telemetry.Backlog)
 	for _, b := range *cmp.Or(f.manager.consumers.Backlogs.Load(), new([]telemetry.Backlog)) {
 		if b.Records > 0 && b.Oldest != 0 && now.Sub(time.UnixMilli(b.Oldest)) >= late {
@@ -115,9 +115,9 @@ func (f *forecasts) report(streams []*streamHere, window *tally, now time.Time) 
 		}
 	}
 	_, proven := f.highest(forecast.Step, now)
-	r := &capacity.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.lesson.proven)}
+	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.lesson.proven)}
 	for _, s := range streams {
-		one := capacity.Stream{Name: s.Name, Replicas: s.replicas}
+		one := outlook.Stream{Name: s.Name, Replicas: s.replicas}
 		if len(behind[s.Name]) > 0 && s.led.part > 0 && s.records > 0 {
 			f.addReaders(&one, s, behind[s.Name], window, now)
 		}
@@ -127,7 +127,7 @@ func (f *forecasts) report(streams []*streamHere, window *tally, now time.Time) 
 }
 
 // divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its forecast or nil.
-func divide(r *capacity.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) {
+func divide(r *outlook.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) {
 	rates, own := make([]float64, len(streams)), make([]*forecast.Forecast, len(streams))
 	for i, s := range streams {
 		rates[i], own[i] = rate(s)
@@ -142,7 +142,7 @@ func divide(r *capacity.Report, in *forecast.Forecast, streams []*streamHere, ra
 const late = time.Minute
 
 // addReaders adds the consumers of a stream that are behind, and the forecast of the stream.
-func (f *forecasts) addReaders(to *capacity.Stream, s *streamHere, behind []telemetry.Backlog, window *tally, now time.Time) {
+func (f *forecasts) addReaders(to *outlook.Stream, s *streamHere, behind []telemetry.Backlog, window *tally, now time.Time) {
 	learned := f.lesson.of[s.ID]
 	switch {
 	case learned != nil && (learned.Record.BeatsPresent() || window == nil):
@@ -167,7 +167,7 @@ func (f *forecasts) addReaders(to *capacity.Stream, s *streamHere, behind []tele
 		if speeds := f.finishes.History(series, now); len(speeds) > 0 && !math.IsNaN(speeds[len(speeds)-1]) {
 			r.Speed, steady = speeds[len(speeds)-1], true
 		}
-		one := capacity.Reader{Reader: r, Consumer: b.Consumer, Warns: steady && warns(learned)}
+		one := outlook.Reader{Reader: r, Consumer: b.Consumer, Warns: steady && warns(learned)}
 		if !steady || to.Basis == presentBasis {
 			c := cmp.Or(window, new(tally)).consumers[series]
 			if c.seconds == 0 {

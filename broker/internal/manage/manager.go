@@ -27,7 +27,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
-	"github.com/tidewire/tidewire/internal/capacity"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -53,9 +53,9 @@ type Manager struct {
 	pulses       pulses
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
-	reported     atomic.Pointer[capacity.Report] // from which lastForecast is made
-	judged       atomic.Pointer[judged]          // nil before the first examination
-	elected      atomic.Bool                     // after the start, all partitions have had the time to elect a leader
+	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
+	judged       atomic.Pointer[judged]         // nil before the first examination
+	elected      atomic.Bool                    // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.

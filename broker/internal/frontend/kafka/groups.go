@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -104,7 +104,7 @@ func (d *Door) describeAll(choose func(*coordinator.Coordinator) []string) map[s
 const anyTopic = ">"
 
 // readsTopics returns an error unless a client may read all of these topics. That is the right to a group whose members subscribe to them.
-func (c *conn) readsTopics(may consumerauth.Rights, topics iter.Seq[string]) error {
+func (c *conn) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
 	state := c.door.Catalog.State()
 	for topic := range topics {
 		subjects := []string{topic}

@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
@@ -245,7 +245,7 @@ func (q *call) createConsumer() (any, error) {
 	}
 	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
 	if err == nil {
-		err = consumerauth.Authorize(q.may, c.Name, nil, c.Scope(st))
+		err = scope.Authorize(q.may, c.Name, nil, c.Scope(st))
 	}
 	if err != nil {
 		return nil, err
@@ -316,7 +316,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	if !keep || state == nil {
 		return q.startCounted(s, known, keep, position)
 	}
-	if err := consumerauth.Authorize(q.may, name, state.Scope, nil); err != nil {
+	if err := scope.Authorize(q.may, name, state.Scope, nil); err != nil {
 		return nil, err
 	}
 	if state.Kind != wire.KindQueue {

@@ -9,9 +9,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -55,7 +55,7 @@ func (s *Server) lastingRights(maker *auth.Identity) Rights {
 func (k *consumer) halts() bool {
 	was := k.push.halted
 	if k.push.halted = ""; k.push.rights != nil {
-		if err := consumerauth.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
+		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
 			if k.push.halted = err.Error(); was == "" {
 				k.log.Warn("a push consumer delivers nothing, because the client that made it has lost a right", zap.Error(err))
 			}

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -29,7 +29,7 @@ func (c *conn) mayConsume(k *consumer) error {
 	if c.open {
 		return nil
 	}
-	return consumerauth.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
+	return scope.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
 }
 
 // shutsOut ends a request for records if its client may not use the consumer with its new settings. It reports whether it did.
@@ -47,7 +47,7 @@ func (c *conn) mayLookAt(k *consumer) error {
 	if c.open {
 		return nil
 	}
-	return consumerauth.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
+	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
 // revoked reports whether the client's token or certificate is revoked. Such a client gets no message while it waits

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -270,8 +270,8 @@ func (c *ConsumerConfig) AllFilters() []string {
 }
 
 // Scope returns what a consumer of the stream reads and writes with these settings.
-func (c *ConsumerConfig) Scope(st *cluster.Stream) *consumerauth.Consumer {
-	return &consumerauth.Consumer{Reads: Narrowed(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
+func (c *ConsumerConfig) Scope(st *cluster.Stream) *scope.Consumer {
+	return &scope.Consumer{Reads: Narrowed(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
 }
 
 // percent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.

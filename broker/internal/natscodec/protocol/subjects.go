@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/consumerauth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -76,7 +76,7 @@ func ValidFilter(filter string) bool {
 }
 
 // Private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these.
-func Private[S ~string | ~[]byte](filter S) bool { return consumerauth.PrivateInbox(filter) }
+func Private[S ~string | ~[]byte](filter S) bool { return scope.PrivateInbox(filter) }
 
 // ShortInbox reports whether a filter has the form in which nats.go awaits the acks of asynchronous publishes, such as "_INBOX.bv3SeK.*".
 // Such a name can be guessed, or be one that a person has chosen.

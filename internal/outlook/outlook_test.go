@@ -1,6 +1,6 @@
 //go:build !race
 
-package capacity
+package outlook
 
 import (
 	"context"

@@ -1,5 +1,5 @@
-// Package consumerauth decides who may use a consumer. Every door calls Authorize, with the consumer as the leader of its partition has it.
-package consumerauth
+// Package scope decides who may use a consumer. Every door calls Authorize, with the consumer as the leader of its partition has it.
+package scope
 
 import (
 	"errors"

@@ -1,9 +1,9 @@
-// Package capacity turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a lost node. It does
+// Package outlook turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a lost node. It does
 // no I/O, and has no clock.
 //
 // Each node makes a Report, whose methods give the node's own forecast. Cluster.Answer puts the reports of all nodes together. Reports
 // travel between nodes as JSON, so their fields keep their names and meanings.
-package capacity
+package outlook
 
 import (
 	"math"
