@@ -6,13 +6,16 @@ package web
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -268,4 +271,21 @@ func local(serve http.HandlerFunc) http.HandlerFunc {
 		}
 		serve(w, r)
 	}
+}
+
+// index lists what there is.
+func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
+	text(w)
+	fmt.Fprintln(w, "A Tidewire node.")
+	fmt.Fprintln(w)
+	for _, path := range slices.Sorted(maps.Keys(s.paths)) {
+		if about := s.paths[path].about; about != "" {
+			fmt.Fprintf(w, "%-16s %s\n", path, about)
+		}
+	}
+}
+
+func (s *Server) version(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(s.cfg.Version)
 }

@@ -2,6 +2,8 @@ package env
 
 import (
 	"fmt"
+	"net"
+	"strings"
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -77,4 +79,18 @@ func (env *Env) Nodes(side Side, state *cluster.State) []wire.NodeInfo {
 		}
 	}
 	return all
+}
+
+// Hosts returns the names under which a node without certificates serves browsers, in addition to IP addresses and localhost.
+func (env *Env) Hosts() (names []string) {
+	cfg := env.Config()
+	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {
+		names = append(names, strings.TrimSpace(name))
+	}
+	for _, address := range []string{cfg.Address, cfg.AdminAddress, cfg.Advertise, cfg.ExternalAdvertise} {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			names = append(names, host)
+		}
+	}
+	return names
 }

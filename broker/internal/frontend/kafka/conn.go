@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -24,6 +26,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 const (
@@ -219,4 +222,15 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 	frame = resp.AppendTo(frame)
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	return frame
+}
+
+// refuse returns the number of a code. Many responses have no field for words, so it keeps them for `tidewire why`, and logs them once a
+// minute for each client and code.
+func (c *conn) refuse(code *kerr.Error, words string) int16 {
+	name, words := creds.HideTokens(c.clientID), creds.HideTokens(words)
+	if c.door.Clients.Refusals.Add(roster.Kafka, &c.id, name, code.Message, words, time.Now()) {
+		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", name), zap.Stringer("client", c.id.Remote),
+			zap.String("code", code.Message), zap.String("why", words))
+	}
+	return code.Code
 }
