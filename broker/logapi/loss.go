@@ -3,10 +3,9 @@ package logapi
 import (
 	"context"
 
-	client "github.com/tidewire/tidewire/client/go"
-
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	client "github.com/tidewire/tidewire/client/go"
-
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
@@ -19,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/importnames"

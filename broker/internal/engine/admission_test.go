@@ -6,12 +6,11 @@ import (
 	"fmt"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )

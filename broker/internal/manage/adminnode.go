@@ -5,8 +5,6 @@ import (
 	"path"
 	"time"
 
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
@@ -21,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/outlook"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

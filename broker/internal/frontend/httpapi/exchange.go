@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
