@@ -49,6 +49,6 @@ func (adapter) Outside(net.Addr) bool                      { return false }
 func (adapter) SlowConsumerTimeout() time.Duration         { return time.Minute }
 func (adapter) Refused(*auth.Identity, auth.Action, error) {}
 
-func (adapter) CouldPublish(*auth.Identity) func(string) bool {
-	return func(string) bool { return true }
+func (adapter) Rights(*auth.Identity) records.Rights {
+	return func(auth.Action, string, ...string) error { return nil }
 }

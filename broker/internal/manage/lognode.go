@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -24,9 +25,8 @@ func (l logNode) Outside(local net.Addr) bool { return l.manager.SideOf(local) =
 
 func (l logNode) SlowConsumerTimeout() time.Duration { return l.manager.Config().SlowConsumerTimeout }
 
-func (l logNode) CouldPublish(id *auth.Identity) func(string) bool {
-	c := l.manager.engine.As(*id)
-	return func(subject string) bool { return c.Could(auth.Publish, "", subject) }
+func (l logNode) Rights(id *auth.Identity) records.Rights {
+	return l.manager.engine.As(*id).MayUnaudited
 }
 
 func (l logNode) Refused(id *auth.Identity, action auth.Action, err error) {

@@ -42,7 +42,7 @@ func newFeed(credit uint64, ahead *prefetch) *feed {
 	return &feed{ahead: ahead, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit}
 }
 
-// put adds a record when there is room and credit for it. Errors: errSlow, and that of ctx.
+// put adds a record when there is room and credit for it. Errors: those of awaitClient.
 func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	size := proto.Size(rec)
 	f.mu.Lock()
@@ -73,11 +73,12 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	return nil
 }
 
-// await waits until there is credit. It returns false if ctx ends first.
-func (f *feed) await(ctx context.Context) bool {
+// await waits until there is credit, and with empty until the handler has taken all records. It returns false if ctx
+// ends first.
+func (f *feed) await(ctx context.Context, empty bool) bool {
 	for {
 		f.mu.Lock()
-		ready := !f.limited || f.credit > 0
+		ready := (!f.limited || f.credit > 0) && (!empty || f.bytes == 0)
 		f.mu.Unlock()
 		if ready {
 			return true

@@ -6,6 +6,7 @@ import (
 	"io"
 	"iter"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
@@ -48,6 +49,8 @@ type inOrder struct {
 	}
 	all       func(context.Context) iter.Seq2[client.Record, error]
 	committer *committer // nil: the cluster does not remember positions
+	// again continues a subscription that has given way, when the client takes records again.
+	again func(unsent client.Position) (*inOrder, error)
 }
 
 // Received is a later request of a Reader, or the end of its direction.
@@ -108,8 +111,17 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 
 // serve sends what the feed has, and serves the later requests.
 func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
+	may := s.node.Rights(calls.Caller(ctx))
+	checked := func(out *logv1.ConsumeStreamResponse) error {
+		if len(out.Records) > 0 { // they may have waited since before a change of the ACLs
+			if err := may(auth.Read, "", r.First.Filter); err != nil {
+				return err
+			}
+		}
+		return send(ctx, r.Send, out)
+	}
 	for {
-		if done, err := f.flush(func(out *logv1.ConsumeStreamResponse) error { return send(ctx, r.Send, out) }); done {
+		if done, err := f.flush(checked); done {
 			return err
 		}
 		select {
@@ -160,7 +172,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		if err != nil {
 			return nil, openError(err)
 		}
-		return &inOrder{consumer, consumer.All, newCommitter(consumer, f, spawn)}, nil
+		return &inOrder{from: consumer, all: consumer.All, committer: newCommitter(consumer, f, spawn)}, nil
 	}
 	usual := client.FromNext()
 	if len(r.Positions) > 0 { // a partition that is not in the list is newer than the list
@@ -170,7 +182,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	if err != nil {
 		return nil, err
 	}
-	options := []client.SubscribeOption{client.Window(window), start}
+	options := []client.SubscribeOption{start}
 	if len(r.Positions) > 0 {
 		saved := r.Positions
 		if interval > 0 {
@@ -190,14 +202,34 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		}
 		options = append(options, client.FromPositions(positions))
 	}
-	sub, err := c.Subscribe(ctx, r.Filter, options...)
+	return s.subscribe(ctx, c, r.Filter, interval, f, options...)
+}
+
+func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string, interval time.Duration, f *feed,
+	options ...client.SubscribeOption) (*inOrder, error) {
+	sub, err := c.Subscribe(ctx, filter, append(options, client.Window(window))...)
 	if err != nil {
 		return nil, openError(err)
 	}
+	out := &inOrder{from: sub, all: sub.All}
 	if interval > 0 {
-		return &inOrder{from: sub, all: reporting(sub, interval, f)}, nil
+		out.all = reporting(sub, interval, f)
 	}
-	return &inOrder{from: sub, all: sub.All}, nil
+	out.again = func(unsent client.Position) (*inOrder, error) {
+		positions, before := sub.Positions(), s.node.State()
+		for i := range positions {
+			p := &positions[i]
+			if p.Seen, p.SeenTime = 0, 0; p.StreamID == unsent.StreamID && p.Partition == unsent.Partition {
+				p.Offset = unsent.Offset
+			}
+		}
+		if !f.await(ctx, true) {
+			return nil, context.Cause(ctx)
+		}
+		f.ahead.resumes(before)
+		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(positions))
+	}
+	return out, nil
 }
 
 func openError(err error) error {
@@ -208,7 +240,25 @@ func openError(err error) error {
 }
 
 func (s *inOrder) read(ctx context.Context, f *feed) {
-	var last error
+	for {
+		unsent, err := s.pass(ctx, f)
+		if s.again != nil || err == errSlow { // the handler may be stuck in Send
+			s.leave(false)
+			for range s.from.All(ctx) { // drops what is prefetched
+			}
+		}
+		if err == errTurnOver {
+			if s, err = s.again(unsent); err == nil {
+				continue
+			}
+		}
+		f.end(wireError(err))
+		return
+	}
+}
+
+// pass puts records into the feed. If the feed does not take one, pass returns its position.
+func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, last error) {
 	for rec, err := range s.all(ctx) {
 		if last = err; err != nil {
 			if p := problemOf(err); p != nil {
@@ -221,14 +271,10 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 			out.Delivery = s.committer.read(rec)
 		}
 		if last = f.put(ctx, out); last != nil {
-			break
+			return client.Position{StreamID: rec.StreamID(), Partition: rec.Partition, Offset: rec.Offset}, last
 		}
 	}
-	if f.end(wireError(last)); last == errSlow { // the handler may be stuck in Send
-		s.leave(false)
-		for range s.from.All(ctx) { // drops what is prefetched. It reports no positions: the last record was not sent
-		}
-	}
+	return unsent, last
 }
 
 // closed does nothing: the client only reads from now on.

@@ -2,6 +2,7 @@ package records
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +16,7 @@ import (
 
 // prefetch counts the records that have arrived for one reader, and are not sent (link.Memory). An idle reader has none.
 //
-// If a client's share of the budget is used up, its subscriptions pause, and continue in turn. A member of a consumer
+// If a client's share of the budget is used up, its subscriptions pause, and take turns. A member of a consumer
 // group or queue cannot pause. It has a larger share, and beyond that its call ends.
 type prefetch struct {
 	service        *Service
@@ -29,6 +30,7 @@ type prefetch struct {
 	held    int64       // by frames
 	grown   int64       // the largest window
 	prepaid *time.Timer // frames has room for the next one, until the timer fires; nil: it has not
+	since   time.Time   // from when on it has held frames
 	paused  *cluster.State
 }
 
@@ -38,7 +40,14 @@ const (
 	// memberBytes is with how much a member counts at most. Each of its partitions sends a frame ahead, so a member of
 	// many partitions would never fit otherwise.
 	memberBytes = 2 * window
+	// turn is how long a subscription keeps its records while others wait. It reads them again later.
+	turn = time.Second
 )
+
+var errTurnOver = errors.New("other readers wait for the memory")
+
+var errNoRoom = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "this node has no memory left for the records of this client's readers: try again, or raise memory.limit"}
 
 var errSlow = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 	Message: "this reader has taken no record within timeouts.slow-consumer, and other readers wait for its memory: " +
@@ -103,13 +112,19 @@ func (p *prefetch) Take(bytes int64) (err error) {
 		p.prepaid.Stop()
 		p.frames.Add(more)
 	case p.member:
-		err = p.frames.Take(more)
+		if err = errNoRoom; more == 0 || p.held+bytes <= littleBytes || p.frames.HasRoom() {
+			p.frames.Add(more)
+			err = nil
+		}
 	case p.held+bytes > littleBytes && p.line.waiting.Load() > 0:
-		err = errSlow
+		err = errNoRoom
 	default:
 		err = p.frames.TakeShare(more)
 	}
 	if err == nil {
+		if p.held == 0 {
+			p.since = time.Now()
+		}
 		p.held, p.prepaid = p.held+bytes, nil
 	} else {
 		p.paused = p.service.node.State()
@@ -163,18 +178,24 @@ func (p *prefetch) Await(bytes int64) error {
 	return nil
 }
 
-// awaitClient waits until the client has taken records. Errors: errSlow, and that of ctx.
+// awaitClient waits until the client has taken records. Errors: errTurnOver, errSlow, and that of ctx.
 func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
-	for {
+	node := p.service.node
+	for began := time.Now(); ; {
+		p.mu.Lock()
+		blocks := p.line.waiting.Load() > 0 && p.held > littleBytes && time.Since(p.since) >= turn
+		p.mu.Unlock()
+		if blocks && !p.member {
+			return errTurnOver
+		} else if blocks && time.Since(began) >= node.SlowConsumerTimeout() {
+			return errSlow
+		}
 		select {
 		case <-taken:
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(p.service.node.SlowConsumerTimeout()):
-			if p.line.waiting.Load() > 0 && p.frames.Held() > littleBytes {
-				return errSlow
-			}
+		case <-time.After(turn):
 		}
 	}
 }

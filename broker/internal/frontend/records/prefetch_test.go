@@ -4,11 +4,15 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -43,7 +47,7 @@ func TestIdleReadersKeepNoRecords(t *testing.T) {
 
 // Compressed records are small in the log, and large in the node's memory.
 func TestStalledReadersGiveWay(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit, c.SlowConsumerTimeout = 64<<20, time.Second })
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 64 << 20 })
 	writer, err := client.Connect(t.Context(), n.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -54,24 +58,63 @@ func TestStalledReadersGiveWay(t *testing.T) {
 	if _, err := writer.Publish(t.Context(), client.Message{Subject: "a", Value: make([]byte, 900_000), Compress: true}); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 10)
-	for range cap(ended) { // six fit
+	var stalled []logv1.LogService_ConsumeStreamClient
+	for range 10 { // six fit
 		s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst(), Credit: 1,
 			PositionsInterval: durationpb.New(time.Minute)})
 		Next(t, s, 1)
-		go func() {
-			r, err := s.Recv()
-			if err == nil {
-				err = fmt.Errorf("positions after a record that it did not get: %v", r)
-			}
-			ended <- err
-		}()
+		stalled = append(stalled, s)
 	}
-	if got := Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()}), 2); len(got[1].Value) != 900_000 {
-		t.Errorf("got %d bytes", len(got[1].Value))
+	Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()}), 2)
+	for _, s := range stalled {
+		_ = s.Send(&logv1.ConsumeStreamRequest{Credit: 1}) // Recv tells the error
+		r, err := s.Recv()
+		if len(r.GetPositions()) == 1 && r.Positions[0].Offset == 1 {
+			r, err = s.Recv()
+		}
+		if len(r.GetRecords()) != 1 || len(r.Records[0].Value) != 900_000 {
+			t.Errorf("a stalled reader continues with %.100v, %v", r, err)
+		}
 	}
-	if err := <-ended; !strings.Contains(fmt.Sprint(err), "timeouts.slow-consumer") {
-		t.Errorf("a stalled reader ends with %v", err)
+}
+
+func TestStalledMemberEnds(t *testing.T) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.SlowConsumerTimeout = time.Second })
+	c, budget := LogClient(t, n), &n.Memory.Prefetch
+	ProduceTo(t, c, "a", "")
+	ProduceTo(t, c, "a", strings.Repeat("x", 100_000))
+	s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Consumer: "group", Credit: 1})
+	Next(t, s, 1)
+	Eventually(t, "the member holds the record", func() bool { return budget.Used() > 100_000 })
+	budget.Add(budget.Limit())
+	defer budget.Add(-budget.Limit())
+	ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()})
+	if _, err := s.Recv(); !strings.Contains(fmt.Sprint(err), "timeouts.slow-consumer") {
+		t.Errorf("the member ends with %v", err)
+	}
+}
+
+// revocable lets clients read until denies is set.
+type revocable struct{ denies atomic.Bool }
+
+func (r *revocable) Authorize(id *auth.Identity, action auth.Action, _ []byte) error {
+	if action == auth.Read && r.denies.Load() {
+		return &auth.DeniedError{Identity: id.String(), Action: action}
+	}
+	return nil
+}
+
+func TestPrefetchedRecordsNeedThePermission(t *testing.T) {
+	rights := new(revocable)
+	c := LogClient(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.Authorizer = rights }))
+	ProduceTo(t, c, "a", "1")
+	ProduceTo(t, c, "a", "2")
+	s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst(), Credit: 1})
+	Next(t, s, 1)
+	rights.denies.Store(true)
+	_ = s.Send(&logv1.ConsumeStreamRequest{Credit: 1}) // Recv tells the error
+	if r, err := s.Recv(); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("got %v, %v", r, err)
 	}
 }
 

@@ -106,7 +106,7 @@ type production struct {
 
 	// Only the reader uses these. After a record that will probably be denied, it waits for the answers. Each denied
 	// subject costs a round trip, which also the other callers of the client would wait for.
-	could    func(subject string) bool
+	may      Rights
 	subject  string // of the last record
 	doubtful bool
 
@@ -139,7 +139,7 @@ func (s *Service) Publish(ctx context.Context, stream Publisher) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.memory.Transit)}
-		p.could = s.node.CouldPublish(calls.Caller(ctx))
+		p.may = s.node.Rights(calls.Caller(ctx))
 		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
 		return p.answer(ctx, stream, s.draining)
 	})
@@ -197,7 +197,7 @@ func (p *production) publish(ctx context.Context, c *client.Client, number uint6
 		return false
 	}
 	if m.GetSubject() != p.subject || p.doubtful {
-		p.subject, p.doubtful = m.GetSubject(), wire.ValidSubject(m.GetSubject()) == nil && !p.could(m.GetSubject())
+		p.subject, p.doubtful = m.GetSubject(), wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
 	}
 	message, err := messageOf(m)
 	if err == nil {

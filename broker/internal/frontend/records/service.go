@@ -26,12 +26,14 @@ type Node interface {
 	State() *cluster.State
 	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.
 	SlowConsumerTimeout() time.Duration
-	// CouldPublish returns a function that reports whether this node would let the client publish to a subject.
-	// Only one goroutine at a time may call it.
-	CouldPublish(*auth.Identity) func(subject string) bool
+	Rights(*auth.Identity) Rights
 	// Refused notes a refusal in the audit log.
 	Refused(id *auth.Identity, action auth.Action, err error)
 }
+
+// Rights returns an error if a client may not do something, and writes nothing to the audit log. Only one goroutine at
+// a time may call it.
+type Rights func(action auth.Action, stream string, subjects ...string) error
 
 // ClientName is the name of the clients inside the node. Consumer groups show it for their members.
 const ClientName = "LogService"

@@ -85,7 +85,7 @@ func settingOptions(s *logv1.QueueSettings) (options []client.QueueOption) {
 
 func (w *worker) read(ctx context.Context, f *feed) {
 	var last error
-	if !f.await(ctx) {
+	if !f.await(ctx, false) {
 		return
 	}
 	for d, err := range w.queue.All(ctx) {
@@ -106,7 +106,7 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		w.open[w.last] = d
 		rec.Delivery, rec.Deliveries = w.last, uint32(d.Deliveries)
 		w.mu.Unlock()
-		if last = f.put(ctx, rec); last != nil || !f.await(ctx) {
+		if last = f.put(ctx, rec); last != nil || !f.await(ctx, false) {
 			break
 		}
 	}
