@@ -40,14 +40,11 @@ type conn struct {
 	// Only the reading goroutine uses these.
 	usual     int  // size of the buffer between large messages
 	crowded   bool // the last message to a stream found no room
-	full      bool // a subscription has found no room
-	closing   bool // a subscription has ended the connection
 	options   protocol.Options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
 	ahead     bool // much waits for a subscriber of the last messages
-	unsettled bool // other nodes may not know the subscriptions as they are
-	unheard   bool // the same, of a subscription that may get records of streams
+	subscribing
 
 	publishing
 	metering

@@ -13,6 +13,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 )
 
+// subscribing is what the last subscriptions of a connection have left to do.
+type subscribing struct {
+	full      bool // a subscription has found no room
+	closing   bool // a subscription has ended the connection
+	unsettled bool // other nodes may not know the subscriptions as they are
+	unheard   bool // the same, of a subscription that may get records of streams
+}
+
 // mostSubscriptions is how many subscriptions a client may have.
 const mostSubscriptions = 1 << 16
 
