@@ -107,3 +107,18 @@ func TestManyDeniedSubjectsFailAlone(t *testing.T) {
 	}
 	u.do(403, "POST /v1/publish", lines, "Authorization", "Bearer "+AddToken(t, n, "shop").String()).has(`"line":3,"lines":{"stored":[[1,2]]`)
 }
+
+func TestPausedReaderCountsForItsQuota(t *testing.T) {
+	n, u := visitSecure(t, func(*env.Config) {})
+	shop, large, budget := team(t, n, cluster.StreamSpec{Name: "shop"}), strings.Repeat("x", 100_000), &n.Memory.Prefetch
+	setQuota(t, n, "shop", auth.Amounts{auth.Subscriptions: 1})
+	s := u.follow("shop", shop...)
+	budget.Add(budget.Limit())
+	u.do(200, "POST /v1/publish/shop", large, shop...)
+	Eventually(t, "the reader pauses", func() bool {
+		return strings.Contains(u.do(200, "GET /metrics", "", shop...).body, "\ntidewire_subscriptions 0\n")
+	})
+	u.do(429, "GET /v1/events/shop", "", shop...).has("quota")
+	budget.Add(-budget.Limit())
+	s.values(large)
+}

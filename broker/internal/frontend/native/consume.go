@@ -92,7 +92,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
 		Meter: s.reads}
-	if err := s.converseCounted(corr, m, &m.uncount); err != nil {
+	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 // session. If too much waits, the node refuses batches, and the client sends them again after the others have their answers.
 type metering struct {
 	meter        *quota.Meter // nil for the gateway of NATS, which charges its clients itself
-	reads        *quota.Meter // meter, or nil if a gateway charges the reads
+	reads        *quota.Meter // meter, or nil if a gateway charges the reads and counts the subscriptions
 	disconnect   func()       // ends the count of the connection; nil for a gateway
 	chargesReads bool         // see port.Entrant
 	slowed       []slowed     // oldest first
@@ -147,8 +147,8 @@ func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
 }
 
 // converseCounted is converse for a conversation that counts as a subscription in the client's quotas, until it calls uncount.
-func (s *session) converseCounted(corr uint32, c conversation, uncount *func()) (err error) {
-	if *uncount, err = s.meter.Open(auth.Subscriptions); err == nil {
+func (s *session) converseCounted(meter *quota.Meter, corr uint32, c conversation, uncount *func()) (err error) {
+	if *uncount, err = meter.Open(auth.Subscriptions); err == nil {
 		if err = s.converse(corr, c); err != nil {
 			(*uncount)()
 		}

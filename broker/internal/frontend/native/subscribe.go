@@ -145,7 +145,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		return errIncomplete(incomplete[0])
 	}
 	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[replica.Key]*cursor)}
-	if err := s.converseCounted(corr, sub, &sub.uncount); err != nil {
+	if err := s.converseCounted(s.reads, corr, sub, &sub.uncount); err != nil {
 		s.spend(sub.credit)
 		return err
 	}

@@ -75,6 +75,12 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 	use := inside.Readers
 	if r.First.Queue != "" {
 		use = inside.Workers
+	} else if r.First.Consumer == "" { // it also counts while it pauses. The leaders count the members
+		uncount, err := calls.Of(call).Meter().Open(auth.Subscriptions)
+		if err != nil {
+			return err
+		}
+		defer uncount()
 	}
 	return s.With(call, use, auth.Read, func(c *client.Client) error {
 		state, transit := account(call, &s.memory.State), account(call, &s.memory.Transit)
