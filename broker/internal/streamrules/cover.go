@@ -63,7 +63,7 @@ func (s *Stream) coverBeside(from uint64) error {
 		}
 		switch err := s.finish(b); {
 		case isFull(err):
-			s.closeBuilds(0)
+			s.closeBuildsIf(func(other *Stream) bool { return other == b })
 			return err
 		case err != nil && (!b.closed.Load() || s.closed.Load()): // otherwise another caller has closed the build
 			return err
@@ -164,10 +164,14 @@ func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
 
 // closeBuilds closes the builds that begin at an offset or later.
 func (s *Stream) closeBuilds(from uint64) {
+	s.closeBuildsIf(func(b *Stream) bool { return b.from.Load() >= from })
+}
+
+func (s *Stream) closeBuildsIf(ends func(*Stream) bool) {
 	var over []*Stream
 	s.Mu.Lock()
 	s.builds = slices.DeleteFunc(s.builds, func(b *Stream) bool {
-		if b.from.Load() < from {
+		if !ends(b) {
 			return false
 		}
 		over = append(over, b)
