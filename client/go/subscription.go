@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -470,7 +469,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		return nil
 	}
 	if it.cost, err = s.held.take(runs); err != nil {
-		s.lacks, s.received[key] = it.cost, cmp.Or(s.received[key], h.First) // so it learns if retention passes it
+		s.lacks, s.received[key] = it.cost, max(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
 		s.reopenLocked(0)
 		s.mu.Unlock()

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -96,7 +95,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer reading.Wait()
 		defer cancel()
 		f := newFeed(r.First.Credit, ahead)
-		ahead.resumes = func(before *cluster.State) { tellDeletedSince(before, s.node.State(), r.First.Filter, f) }
+		ahead.streams = newStreams(s.node, r.First.Filter, f)
 		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.room), ahead), c, r.First, f, transit, reading.Go)
 		if err != nil {
 			return err
@@ -222,18 +221,11 @@ func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string
 		out.all = reporting(sub, interval, f)
 	}
 	out.again = func(unsent client.Position) (*inOrder, error) {
-		positions, before := sub.Positions(), s.node.State()
-		for i := range positions {
-			p := &positions[i]
-			if p.Seen, p.SeenTime = 0, 0; p.StreamID == unsent.StreamID && p.Partition == unsent.Partition {
-				p.Offset = unsent.Offset
-			}
-		}
 		if !f.await(ctx, true) {
 			return nil, context.Cause(ctx)
 		}
-		f.ahead.resumes(before)
-		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(positions))
+		defer f.ahead.streams.look()
+		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(f.ahead.streams.rewound(sub.Positions(), unsent)))
 	}
 	return out, nil
 }
@@ -268,6 +260,7 @@ func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, la
 	for rec, err := range s.all(ctx) {
 		if last = err; err != nil {
 			if p := problemOf(err); p != nil {
+				f.ahead.streams.told(p)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
 			continue
@@ -277,7 +270,7 @@ func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, la
 			out.Delivery = s.committer.read(rec)
 		}
 		if last = f.put(ctx, out); last != nil {
-			return client.Position{StreamID: rec.StreamID(), Partition: rec.Partition, Offset: rec.Offset}, last
+			return client.Position{Stream: rec.Stream, StreamID: rec.StreamID(), Partition: rec.Partition, Offset: rec.Offset}, last
 		}
 	}
 	return unsent, last

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -62,13 +61,4 @@ func tellDeleted(state *cluster.State, positions []*logv1.Position, f *feed) (ke
 		}
 	}
 	return kept
-}
-
-// tellDeletedSince does the same for the streams of a filter that were deleted while its subscription paused.
-func tellDeletedSince(before, now *cluster.State, filter string, f *feed) {
-	for _, st := range before.Living() {
-		if before != now && env.Overlaps(st, filter) {
-			tellDeleted(now, []*logv1.Position{{Stream: st.Name, StreamId: st.ID}}, f)
-		}
-	}
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -24,14 +23,13 @@ type prefetch struct {
 	line           *line
 	member         bool
 	frames, unsent *memory.Account
-	resumes        func(paused *cluster.State) // gets the catalog of the time when the pause began
+	streams        *streams
 
 	mu      sync.Mutex  // guards the fields below
 	held    int64       // by frames
 	grown   int64       // the largest window
 	prepaid *time.Timer // frames has room for the next one, until the timer fires; nil: it has not
 	since   time.Time   // from when on it has held frames
-	paused  *cluster.State
 }
 
 const (
@@ -126,8 +124,6 @@ func (p *prefetch) Take(bytes int64) (err error) {
 			p.since = time.Now()
 		}
 		p.held, p.prepaid = p.held+bytes, nil
-	} else {
-		p.paused = p.service.node.State()
 	}
 	return err
 }
@@ -162,9 +158,9 @@ func (p *prefetch) Await(bytes int64) error {
 	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil { // more records may have come meanwhile
 		return err
 	}
+	p.streams.look()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.resumes(p.paused)
 	var expiry *time.Timer
 	expiry = time.AfterFunc(p.service.node.SlowConsumerTimeout(), func() { // the records may be gone
 		p.mu.Lock()
@@ -172,9 +168,10 @@ func (p *prefetch) Await(bytes int64) error {
 		if p.prepaid == expiry {
 			p.prepaid = nil
 			p.frames.Set(p.held)
+			p.streams.look()
 		}
 	})
-	p.prepaid, p.paused = expiry, nil
+	p.prepaid = expiry
 	return nil
 }
 

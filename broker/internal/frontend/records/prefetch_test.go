@@ -119,28 +119,57 @@ func TestPrefetchedRecordsNeedThePermission(t *testing.T) {
 }
 
 func TestPausedReaderLearnsOfGaps(t *testing.T) {
-	for reason, remove := range map[string]func(*node.Node){
-		"OFFSET_RANGE": func(n *node.Node) {
-			st := n.Catalog.State().Stream("a")
-			DeleteBelow(t, n, st.ID, 1)
-			Eventually(t, "the record is gone", func() bool { return ReplicaOn(t, n, st).Raft.Log().Bounds().Start == 1 })
-		},
-		"UNKNOWN_STREAM": func(n *node.Node) {
-			if _, err := Operator(n).DeleteStream(t.Context(), "a", false); err != nil {
-				t.Fatal(err)
-			}
-		},
-	} {
+	for reason, remove := range map[string]func(*testing.T, *node.Node, string){"OFFSET_RANGE": deleteFirstRecord, "UNKNOWN_STREAM": deleteStream} {
 		n := StartNode(t, t.TempDir())
 		c, budget := LogClient(t, n), &n.Memory.Prefetch
 		budget.Add(budget.Limit())
 		s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()})
 		ProduceTo(t, c, "a", strings.Repeat("x", 100_000))
 		Expect(t, n, Figures{"tidewire_subscriptions": 0})
-		remove(n)
+		remove(t, n, "a")
 		budget.Add(-budget.Limit())
-		if r, err := s.Recv(); r.GetProblem().GetReason() != reason {
-			t.Errorf("got %.100v, %v; want %s", r, err, reason)
-		}
+		wantProblem(t, s, reason)
+	}
+}
+
+// The notice of the deletion and the records of a new stream wait in what the reader drops.
+func TestReaderThatGivesWayLearnsOfGaps(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	c, budget, large := LogClient(t, n), &n.Memory.Prefetch, strings.Repeat("x", 100_000)
+	ProduceTo(t, c, "a", "")
+	s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "*", Start: FromFirst(), Credit: 1})
+	Next(t, s, 1)
+	for i, subject := range []string{"a", "b"} {
+		ProduceTo(t, c, subject, large)
+		Eventually(t, "the reader holds the record", func() bool { return budget.Used() > int64((i+1)*len(large)) })
+	}
+	deleteStream(t, n, "a")
+	budget.Add(budget.Limit())
+	ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "b", Start: FromFirst()})
+	Eventually(t, "the reader gives way", func() bool { return budget.Used() == budget.Limit() })
+	deleteFirstRecord(t, n, "b")
+	budget.Add(-budget.Limit())
+	_ = s.Send(&logv1.ConsumeStreamRequest{Credit: 1}) // Recv tells the error
+	for _, reason := range []string{"UNKNOWN_STREAM", "OFFSET_RANGE"} {
+		wantProblem(t, s, reason)
+	}
+}
+
+func deleteFirstRecord(t *testing.T, n *node.Node, name string) {
+	st := n.Catalog.State().Stream(name)
+	DeleteBelow(t, n, st.ID, 1)
+	Eventually(t, "the record is gone", func() bool { return ReplicaOn(t, n, st).Raft.Log().Bounds().Start == 1 })
+}
+
+func deleteStream(t *testing.T, n *node.Node, name string) {
+	if _, err := Operator(n).DeleteStream(t.Context(), name, false); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantProblem(t *testing.T, s logv1.LogService_ConsumeStreamClient, reason string) {
+	t.Helper()
+	if r, err := s.Recv(); r.GetProblem().GetReason() != reason {
+		t.Errorf("got %.100v, %v; want %s", r, err, reason)
 	}
 }
