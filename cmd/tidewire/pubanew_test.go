@@ -17,7 +17,11 @@ func TestPubOfStreamMadeAnew(t *testing.T) {
 	var out, stderr clitest.Buffer
 	a := &cli.App{In: in, Out: &out, Err: &stderr, Getenv: func(k string) string { return c.env[k] }}
 	done := make(chan int)
-	go func() { done <- run(a, []string{"pub", "flow.x", "-"}) }()
+	go func() {
+		code := run(a, []string{"pub", "flow.x", "-"})
+		in.Close() // or the next line would wait for ever
+		done <- code
+	}()
 	fmt.Fprintln(lines, "1")
 	if got := c.ok("sub", "flow.x", "--count", "1"); got != "1\n" {
 		t.Fatal(got)

@@ -1,6 +1,8 @@
 package native
 
 import (
+	"time"
+
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -78,16 +80,27 @@ func (e loopListener) Incomplete(st *cluster.Stream) {
 	e.server.eachSession(func(s *session) { s.announceIncomplete(st) })
 }
 
+// recreateTime is how long clients are not told of a deletion. Until then, a Go client holds new records for a stream
+// that takes the place of the deleted one. After it, they fail at once.
+const recreateTime = 10 * time.Second
+
 // Deleted tells the clients that publish to the stream, so that they close their producers. The gateways learn of
 // each purge: they live long, and would remember each stream.
 func (e loopListener) Deleted(st *cluster.Stream, purged bool) {
-	e.server.eachSession(func(s *session) {
-		if purged {
-			s.purged(st.ID)
+	srv := e.server
+	if purged {
+		srv.eachSession(func(s *session) { s.purged(st.ID) })
+	}
+	time.AfterFunc(recreateTime, func() {
+		state := srv.Catalog.State()
+		if now := state.Streams[st.ID]; srv.Ctx.Err() != nil || now != nil && now.Deleted == 0 {
+			return
 		}
-		if s.state == stateReady && s.knowsReplicas() && (purged && s.gateway || s.publishesTo(st.ID)) {
-			s.topology(0, e.server.Catalog.State(), []*cluster.Stream{st})
-		}
+		srv.eachSession(func(s *session) {
+			if s.state == stateReady && s.knowsReplicas() && (purged && s.gateway || s.publishesTo(st.ID)) {
+				s.topology(0, state, []*cluster.Stream{st})
+			}
+		})
 	})
 }
 
