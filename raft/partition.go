@@ -128,6 +128,7 @@ type Pending struct {
 	Sequence uint64 // sequence of the first record
 	Count    uint32 // number of records
 	Owner    any    // for the caller's own use
+	Client   string // if not empty, the batches with this name cannot take all of the Budget
 	sum      uint32 // checksum of the batch
 	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as new times. A producer
 	// that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits, and Enqueue replaces it with the whole number.

@@ -1,6 +1,9 @@
 package raft
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // Budget limits how many bytes are queued and in flight in all partitions of a
 // node. It never blocks and is safe for concurrent use. A nil Budget has no limit.
@@ -10,6 +13,16 @@ type Budget struct {
 	limit atomic.Int64
 	used  atomic.Int64
 	turns chan struct{} // has a value for each partition that has a turn
+
+	mu     sync.Mutex
+	shares map[string]int64 // their sum for each client, without zeros
+}
+
+// share is what a client has taken while more than half of the budget was in use. Below that, clients are not counted,
+// so a node without overload needs no lock.
+type share struct {
+	client string
+	bytes  int64
 }
 
 // NewBudget returns a budget of limit bytes.
@@ -49,7 +62,34 @@ func (b *Budget) take(n int64) bool {
 	}
 }
 
-func (b *Budget) give(n int64) {
+// takeFor is take for a client. Its shares may be at most seven times what it leaves free, unless it has only one.
+func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
+	if b == nil || client == "" || b.Used()+n <= b.Limit()/2 {
+		return s, b.take(n)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if held := b.shares[client]; held > 0 && held+n > 7*(b.Limit()-b.Used()-n) || !b.take(n) {
+		return s, false
+	}
+	if b.shares == nil {
+		b.shares = make(map[string]int64)
+	}
+	b.shares[client] += n
+	return share{client, n}, true
+}
+
+// give returns n bytes, which include the shares.
+func (b *Budget) give(n int64, shares ...share) {
+	if len(shares) > 0 {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+	}
+	for _, s := range shares {
+		if b.shares[s.client] -= s.bytes; b.shares[s.client] == 0 {
+			delete(b.shares, s.client)
+		}
+	}
 	if b != nil && b.used.Add(-n) < 0 {
 		panic("raft: more bytes given back than were taken")
 	}

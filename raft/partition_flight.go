@@ -25,6 +25,7 @@ type outgoing struct {
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
 	charged   int64          // bytes taken from the budget
+	shares    []share        // of charged
 
 	term     storage.Term
 	number   uint64
@@ -322,8 +323,8 @@ func (p *Partition) failLocked(o *outgoing, err error) {
 // finishLocked releases the resources of an answered entry.
 func (p *Partition) finishLocked(o *outgoing) {
 	o.finished = true
-	p.cfg.Budget.give(o.charged)
-	o.charged = 0
+	p.cfg.Budget.give(o.charged, o.shares...)
+	o.charged, o.shares = 0, nil
 	p.recycleLocked(o)
 }
 

@@ -117,7 +117,8 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		f = p.flightLocked(pend)
 	}
 	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
-	if err := p.reserveLocked(int64(len(b)) + overhead); err != nil {
+	taken, err := p.reserveLocked(pend.Client, int64(len(b))+overhead)
+	if err != nil {
 		p.releaseLocked(ids)
 		if f != nil && len(f.ranges) == 0 {
 			p.forgetFlightLocked(pend.Producer, f)
@@ -126,6 +127,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	}
 	o := p.gatherLocked(pend, b, len(ids)/wire.IDBytes)
 	o.charged += int64(len(b)) + overhead
+	if taken.bytes > 0 {
+		o.shares = append(o.shares, taken)
+	}
 	o.addIDs(ids)
 	if pend.KeepFor > 0 {
 		o.window = windowMillis(pend.KeepFor)
@@ -281,14 +285,14 @@ func (f *flight) remove(o *outgoing) {
 }
 
 // reserveLocked reserves n bytes in the queue and in the node's budget.
-func (p *Partition) reserveLocked(n int64) error {
+func (p *Partition) reserveLocked(client string, n int64) (share, error) {
 	if p.queued+n > p.cfg.QueueBytes {
-		return &OverloadedError{Limit: "partition queue", RetryAfter: p.retryAfterLocked()}
+		return share{}, &OverloadedError{Limit: "partition queue", RetryAfter: p.retryAfterLocked()}
 	}
-	if !p.cfg.Budget.take(n) {
-		return p.overloadedLocked()
+	if s, ok := p.cfg.Budget.takeFor(client, n); ok {
+		return s, nil
 	}
-	return nil
+	return share{}, p.overloadedLocked()
 }
 
 // overloadedLocked returns the error for a batch that exceeds the node's memory budget.

@@ -173,6 +173,31 @@ func TestTheNodesBudgetRefuses(t *testing.T) {
 	p.Close()
 }
 
+func TestOneClientLeavesRoomInTheBudget(t *testing.T) {
+	n := newNode(t)
+	n.open()
+	budget := NewBudget(1 << 20)
+	p := n.partition(func(c *PartitionConfig) { c.Budget = budget }).lead()
+	held, release := n.fs.holdSync()
+	fill := func(client string) (batches int) {
+		for p.Publish(&Pending{Client: client, Count: 1}, batch(0, 0, 10<<10)) == nil {
+			batches++
+		}
+		return batches
+	}
+	first, second := fill("greedy"), fill("other")
+	if first < 90 || second < 5 {
+		t.Errorf("of about 100 batches, the clients got %d and %d", first, second)
+	}
+	<-held
+	release()
+	p.take(first + second)
+	p.Close()
+	if budget.Used() != 0 || len(budget.shares) != 0 {
+		t.Errorf("%d bytes and the shares %v were not given back", budget.Used(), budget.shares)
+	}
+}
+
 // Many producers publish from several goroutines. Offsets have no gaps, each
 // batch is acknowledged once, and each producer's batches stay in order.
 func TestManySmallBatches(t *testing.T) {

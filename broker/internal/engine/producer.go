@@ -24,6 +24,7 @@ type Producer struct {
 	engine *Engine
 	part   *replica.Partition
 	gate   gate
+	client string // empty for the node itself
 
 	window   time.Duration // the duplicate_window of windowOf
 	windowOf *cluster.Stream
@@ -61,7 +62,7 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, &wire.Error{Code: wire.CodeProducerFenced,
 			Message: fmt.Sprintf("producer %d has epoch %d here: another program has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
 	}
-	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}}, nil
+	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: c.id.Name}, nil
 }
 
 // LatestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
@@ -121,7 +122,8 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		}
 	}
 	keys, err := p.keysOf(w, b, raw, conditions)
-	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys}
+	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys,
+		Client: p.client}
 	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
 		err = p.setWindows(into)
 	}
