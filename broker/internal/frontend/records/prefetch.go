@@ -42,7 +42,7 @@ const (
 	turn = time.Second
 )
 
-var errTurnOver = errors.New("other readers wait for the memory")
+var errTurnOver = errors.New("the subscription drops what it has read ahead")
 
 var errNoRoom = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 	Message: "this node has no memory left for the records of this client's readers: try again, or raise memory.limit"}
@@ -108,6 +108,7 @@ func (p *prefetch) Take(bytes int64) (err error) {
 	switch more := p.counted(p.held+bytes) - p.frames.Held(); {
 	case p.prepaid != nil:
 		p.prepaid.Stop()
+		p.streams.look() // from now on, the nodes send their notices again
 		p.frames.Add(more)
 	case p.member:
 		if err = errNoRoom; more == 0 || p.held+bytes <= littleBytes || p.frames.HasRoom() {
@@ -182,9 +183,10 @@ func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error
 		p.mu.Lock()
 		blocks := p.line.waiting.Load() > 0 && p.held > littleBytes && time.Since(p.since) >= turn
 		p.mu.Unlock()
-		if blocks && !p.member {
+		stalled := time.Since(began) >= node.SlowConsumerTimeout() // the records may expire or be erased meanwhile
+		if (blocks || stalled) && !p.member {
 			return errTurnOver
-		} else if blocks && time.Since(began) >= node.SlowConsumerTimeout() {
+		} else if blocks && stalled {
 			return errSlow
 		}
 		select {

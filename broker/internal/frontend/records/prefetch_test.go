@@ -48,12 +48,7 @@ func TestIdleReadersKeepNoRecords(t *testing.T) {
 // Compressed records are small in the log, and large in the node's memory.
 func TestStalledReadersGiveWay(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 64 << 20 })
-	writer, err := client.Connect(t.Context(), n.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer writer.Close()
-	c := LogClient(t, n)
+	c, writer := LogClient(t, n), connect(t, n)
 	ProduceTo(t, c, "a", "")
 	if _, err := writer.Publish(t.Context(), client.Message{Subject: "a", Value: make([]byte, 900_000), Compress: true}); err != nil {
 		t.Fatal(err)
@@ -76,6 +71,38 @@ func TestStalledReadersGiveWay(t *testing.T) {
 			t.Errorf("a stalled reader continues with %.100v, %v", r, err)
 		}
 	}
+}
+
+func TestStalledReaderGetsNoExpiredRecord(t *testing.T) {
+	var ahead atomic.Int64
+	n := StartNode(t, t.TempDir(), func(c *env.Config) {
+		c.SlowConsumerTimeout = time.Second
+		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	})
+	c, writer := LogClient(t, n), connect(t, n)
+	for _, m := range []client.Message{{}, {TTL: time.Minute}, {}} {
+		m.Subject = "a"
+		if _, err := writer.Publish(t.Context(), m); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst(), Credit: 1})
+	Next(t, s, 1)
+	Eventually(t, "the reader drops its records", func() bool { return n.Memory.Prefetch.Used() == 0 })
+	ahead.Store(int64(time.Minute))
+	_ = s.Send(&logv1.ConsumeStreamRequest{Credit: 1}) // Recv tells the error
+	if r, err := s.Recv(); len(r.GetRecords()) != 1 || r.Records[0].Offset != 2 {
+		t.Errorf("got %v, %v; want the record at offset 2", r, err)
+	}
+}
+
+func connect(t *testing.T, n *node.Node) *client.Client {
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
 }
 
 func TestStalledMemberEnds(t *testing.T) {

@@ -1,0 +1,34 @@
+package records
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// catalogNode lets a test change the catalog at an exact moment.
+type catalogNode struct {
+	Node
+	state cluster.State
+}
+
+func (n *catalogNode) State() *cluster.State            { return &n.state }
+func (*catalogNode) SlowConsumerTimeout() time.Duration { return time.Hour }
+
+// The stream is deleted after the pause and before the new SUBSCRIBE, so no node sends a notice.
+func TestDeletionAtTheEndOfAPause(t *testing.T) {
+	n := &catalogNode{state: cluster.State{NextStream: 2, Streams: map[uint64]*cluster.Stream{1: {ID: 1, Name: "a", Subjects: []string{"a"}}}}}
+	s := New(n, memory.New(64<<20), nil)
+	p := &prefetch{service: s, ctx: t.Context(), line: s.lines.count("", 1), frames: s.memory.Prefetch.Open()}
+	f := newFeed(0, p)
+	p.streams = newStreams(n, "*", f)
+	if err := p.Await(1); err != nil {
+		t.Fatal(err)
+	}
+	delete(n.state.Streams, 1)
+	if err := p.Take(1); err != nil || len(f.out) != 1 || f.out[0].Problem.Reason != "UNKNOWN_STREAM" {
+		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)
+	}
+}
