@@ -118,15 +118,16 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
 	may := s.node.Rights(calls.Caller(ctx))
 	checked := func(out *logv1.ConsumeStreamResponse) error {
-		if len(out.Records) > 0 { // they may have waited since before a change of the ACLs
+		if len(out.Records) > 0 { // they may have waited for credit or a quota since before a change of the ACLs
 			if err := may(auth.Read, "", r.First.Filter); err != nil {
 				return err
 			}
 		}
-		return send(ctx, r.Send, out)
+		return r.Send(out)
 	}
+	counted := func(out *logv1.ConsumeStreamResponse) error { return send(ctx, checked, out) }
 	for {
-		if done, err := f.flush(checked); done {
+		if done, err := f.flush(counted); done {
 			return err
 		}
 		select {

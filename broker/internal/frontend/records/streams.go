@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -44,19 +45,24 @@ func (s *streams) look() {
 	}
 	s.next = now.NextStream
 	for id, name := range s.names {
-		if st := now.Streams[id]; st == nil || st.Deleted != 0 {
+		if isDeleted(now.Streams[id]) {
 			tellDeleted(now, []*logv1.Position{{Stream: name, StreamId: id}}, s.feed)
 			delete(s.names, id)
 		}
 	}
 }
 
+func isDeleted(st *cluster.Stream) bool { return st == nil || st.Deleted != 0 }
+
 // told notes a problem that the client gets from a node, so that look does not repeat it. Only its text names the stream.
 func (s *streams) told(p *logv1.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.Reason == wire.CodeUnknownStream.String() {
-		maps.DeleteFunc(s.names, func(_ uint64, name string) bool { return strings.Contains(p.Message, strconv.Quote(name)) })
+		now := s.node.State()
+		maps.DeleteFunc(s.names, func(id uint64, name string) bool { // a new stream may have the name by now
+			return isDeleted(now.Streams[id]) && strings.Contains(p.Message, strconv.Quote(name))
+		})
 	}
 }
 

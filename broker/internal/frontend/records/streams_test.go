@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -27,6 +29,7 @@ func TestDeletionAtTheEndOfAPause(t *testing.T) {
 	if err := p.Await(1); err != nil {
 		t.Fatal(err)
 	}
+	p.streams.told(&logv1.Problem{Reason: "UNKNOWN_STREAM", Message: `stream "a" was deleted`}) // an earlier one
 	delete(n.state.Streams, 1)
 	if err := p.Take(1); err != nil || len(f.out) != 1 || f.out[0].Problem.Reason != "UNKNOWN_STREAM" {
 		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)
