@@ -160,16 +160,14 @@ func NewInside(node fullNode, gate *calls.Gate, services Config) *Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
 	)
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
-		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc} {
+		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
+		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
+		adminv1.PartitionService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
-	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
-	s.grpc.RegisterService(s.reads(adminv1.ForecastService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), services.Quotas)
 	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), services.Backups)
-	s.grpc.RegisterService(s.reads(adminv1.AutopilotService_ServiceDesc), s)
-	s.grpc.RegisterService(s.reads(adminv1.PartitionService_ServiceDesc), s)
 	if services.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), services.Log)
 	}

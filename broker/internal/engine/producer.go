@@ -24,7 +24,7 @@ type Producer struct {
 	engine *Engine
 	part   *replica.Partition
 	gate   gate
-	client string // empty for the node itself
+	client string // empty for anonymous clients and the node itself
 
 	window   time.Duration // the duplicate_window of windowOf
 	windowOf *cluster.Stream

@@ -34,7 +34,7 @@ func (mg *Manager) confirmCatalog(ctx context.Context) error {
 	return nil
 }
 
-// adminNode is the node as the admin API sees it (admin.Node).
+// adminNode is the node as the admin API sees it.
 type adminNode struct {
 	calls.Inside
 	manager *Manager
@@ -73,32 +73,26 @@ func (a *adminNode) caller(ctx context.Context) *engine.Caller {
 	return a.manager.engine.As(*calls.Caller(ctx)).Unaudited()
 }
 
-// Replay implements admin.Node.
 func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
 	return a.manager.engine.Replay(id, digest)
 }
 
-// CreateStream implements admin.Node.
 func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).CreateStream(ctx, spec, check, options...)
 }
 
-// UpdateStream implements admin.Node.
 func (a *adminNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).UpdateStream(ctx, name, update, check, options...)
 }
 
-// DeleteStream implements admin.Node.
 func (a *adminNode) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).DeleteStream(ctx, name, check, options...)
 }
 
-// UndeleteStream implements admin.Node.
 func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).UndeleteStream(ctx, id, check, options...)
 }
 
-// PurgeStream implements admin.Node.
 func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).PurgeStream(ctx, id, check, options...)
 }
@@ -118,7 +112,6 @@ func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]admin.E
 	return a.manager.engine.Erasures(ctx, st)
 }
 
-// Partitions implements admin.Node.
 func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
 	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
 	defer cancel()
@@ -149,7 +142,7 @@ func (a *adminNode) ArchivedBytes(st *cluster.Stream) []uint64 {
 	return sizes
 }
 
-// DeletedBytes implements admin.Node. A file that is removed meanwhile, for example by a purge, counts as 0.
+// DeletedBytes counts a file as 0 if it is removed meanwhile, for example by a purge.
 func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 	for _, p := range st.Partitions {
 		dir := disk.PartitionDir(p.Group)
@@ -163,13 +156,10 @@ func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 	return total
 }
 
-// DeleteGrace implements admin.Node.
 func (a *adminNode) DeleteGrace() time.Duration { return a.manager.Config().DeleteGrace }
 
-// WireError implements admin.Node.
 func (a *adminNode) WireError(err error) *wire.Error { return a.manager.WireError(err) }
 
-// Info implements admin.Node.
 func (a *adminNode) Info() admin.Info {
 	mg, cfg := a.manager, a.manager.Config()
 	disk := mg.disk.State()
@@ -195,12 +185,10 @@ func (a *adminNode) Info() admin.Info {
 	}
 }
 
-// Authorize implements admin.Node.
 func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
 	return a.manager.engine.As(*id).MayIndirectly(action, stream, subjects...) // the admin API publishes only through consumers
 }
 
-// Identify implements admin.Node.
 func (a *adminNode) Identify(ctx context.Context, id *auth.Identity, header string) error {
 	return a.manager.guard.Bearer(ctx, id, header)
 }
@@ -213,20 +201,16 @@ func (a *adminNode) Claimed(id auth.Identity, header string) (name string, neede
 	return a.manager.guard.Claimed(id, header), true
 }
 
-// Sees implements admin.Node.
 func (a *adminNode) Sees(id *auth.Identity) func(*cluster.Stream) bool {
 	return a.manager.guard.Sees(id)
 }
 
-// Acted implements admin.Node.
 func (a *adminNode) Acted(id *auth.Identity, action, stream, request string, err error) {
 	a.manager.guard.Audit.Acted(id, action, stream, request, err)
 }
 
-// MayRead implements admin.Node.
 func (a *adminNode) MayRead(id *auth.Identity, filters []string) bool {
 	return a.manager.guard.Decide(new(access.Answers), id, auth.Read, "", filters) == nil
 }
 
-// MayList implements admin.Node.
 func (a *adminNode) MayList(id *auth.Identity, filters []string) bool { return a.MayRead(id, filters) }

@@ -18,7 +18,7 @@ func (mg *Manager) LogNode() interface{ Replicas() logapi.Replicas } {
 	return logNode{&adminNode{manager: mg}}
 }
 
-// logNode implements logapi.Node and records.Node.
+// logNode is the node as the packages logapi and records see it.
 type logNode struct{ *adminNode }
 
 func (l logNode) Outside(local net.Addr) bool { return l.manager.SideOf(local) == env.Outside }
@@ -33,7 +33,6 @@ func (l logNode) Refused(id *auth.Identity, action auth.Action, err error) {
 	l.manager.guard.Audit.Refused(id, action, "", err)
 }
 
-// Replicas implements logapi.Node.
 func (l logNode) Replicas() logapi.Replicas {
 	mg := l.manager
 	state := mg.Catalog.State()

@@ -43,9 +43,9 @@ const (
 	ForJoin   Purpose = "join"   // one joinRequest, one joinAnswer
 	forMeet   Purpose = "meet"   // no exchange: the handshake has told each node the other's identity and address
 	forGossip Purpose = "gossip" // one exchange of Serf's state, or one ping
-	ForClient Purpose = "client" // what a client of a gateway and this node say, until it ends; see gateway/loopback.go
+	ForClient Purpose = "client" // what a client of a gateway and this node say, until it ends; see frontend/inside
 
-	ForNATS      Purpose = "nats"       // as ForClient, for a client of NATS; see gateway/natslink.go
+	ForNATS      Purpose = "nats"       // as ForClient, for a client of NATS; see frontend/natsport
 	ForNATSRoute Purpose = "nats-route" // subscriptions and messages of all clients of NATS, until it ends
 )
 

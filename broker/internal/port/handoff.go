@@ -97,6 +97,13 @@ func (d *Detached) Identity() auth.Identity { return d.identity }
 // AdminElsewhere returns the address of the admin API if this connection only serves clients.
 func (d *Detached) AdminElsewhere() string { return d.adminAt }
 
+// The gRPC and HTTP servers get a net.Conn, and look for these methods.
+var _ interface {
+	Identity() auth.Identity
+	AdminElsewhere() string
+	SetIdle(bool)
+} = (*Detached)(nil)
+
 func (d *Detached) Read(b []byte) (int, error) {
 	if len(d.first) > 0 {
 		n := copy(b, d.first)

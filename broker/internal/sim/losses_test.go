@@ -109,7 +109,7 @@ func TestRecoveryTellsReaders(t *testing.T) {
 	web := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 		return h.DialContext(ctx, address)
 	}}}
-	answer := must(web.Get("http://" + w.machines[0].address() + "/v1/records/a/0?from=20")) // it calls the gRPC handler
+	answer := must(web.Get("http://" + w.machines[0].address() + "/v1/records/a/0?from=20"))
 	defer answer.Body.Close()
 	if body := string(must(io.ReadAll(answer.Body))); !strings.Contains(body, "DATA_LOSS") {
 		t.Errorf("HTTP returns %s", body)
