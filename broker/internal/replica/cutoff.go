@@ -94,6 +94,11 @@ func (rs *Replicas) WatchContact() {
 			if l.contact != contactLeader {
 				still[g] = l
 			}
+			if l.cutOff(now) {
+				if p := rs.Partitions.Group(g.ID()); p != nil {
+					p.Erasures.away.Add(1)
+				}
+			}
 			is := l.cutOff(now) || g.RefusesRecords() || rs.Stalled.Load()
 			end = end || is && (!g.CutOff() || now.Sub(ended) >= endWaitsEvery)
 			g.SetCutOff(is)

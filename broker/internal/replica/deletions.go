@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/internal/atleader"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -16,7 +17,7 @@ import (
 
 // A follower with a full disk refuses records, so it never reaches the entries after them that would free its disk. It
 // asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it has.
-// A follower that lags does the same, so that its readers get no erased records.
+// A follower that lags or was away does the same, so that its readers get no erased records.
 
 // catchUpTime is how long a full follower may need to reach an erasure although it has room for the remaining records.
 // After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
@@ -47,9 +48,9 @@ func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, erro
 // for that only with a full disk: a node that lags may have a slow link, and hundreds of such replicas.
 func (p *Partition) FollowDeletions(ctx context.Context) {
 	if p.Raft.Group().RefusesRecords() {
-		p.askDeletions(ctx)
+		_ = p.askDeletions(ctx)
 	} else if p.behind() || p.Erasures.hasEarly() {
-		p.inBackground(p.askDeletions)
+		p.inBackground(func(ctx context.Context) { _ = p.askDeletions(ctx) })
 	}
 }
 
@@ -92,11 +93,38 @@ func (p *Partition) expectDeletions(ctx context.Context) bool {
 	if p.confirmed(soon) {
 		return true
 	}
-	p.askDeletions(ctx)
+	_ = p.askDeletions(ctx)
 	return false
 }
 
-func (p *Partition) askDeletions(ctx context.Context) {
+// returned reports whether this replica was stopped or partitioned, and has yet to ask for the deletions that it has
+// missed. While it is cut off, it cannot ask, and serves the records that it has.
+func (p *Partition) returned() bool {
+	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
+}
+
+// learnMissedDeletions makes the first readers of a replica that has returned wait for the leader's deletions. Like
+// AwaitFollowers, it gives up after peer.StatusTime.
+func (p *Partition) learnMissedDeletions() {
+	if !p.returned() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(p.replicas.Ctx, peer.StatusTime)
+	defer cancel()
+	away := p.Erasures.away.Load()
+	err := atleader.Retry(ctx, func() (again bool, err error) {
+		if err = raft.ErrNotLeader; p.follows() {
+			err = p.askDeletions(ctx)
+		}
+		return atleader.Unanswered(err) && p.returned(), err
+	})
+	if !atleader.NotTaken(err) { // a leader that is too slow or too old must not delay every read
+		p.Erasures.away.CompareAndSwap(away, 0)
+	}
+}
+
+// askDeletions applies the leader's deletions to this replica. It also logs its error.
+func (p *Partition) askDeletions(ctx context.Context) error {
 	rs := p.replicas
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -111,6 +139,7 @@ func (p *Partition) askDeletions(ctx context.Context) {
 	if err != nil {
 		rs.Log.Debug("a replica learns of deletions later", zap.Stringer("partition", p), zap.Error(err))
 	}
+	return err
 }
 
 func (e *Erasures) hasEarly() bool {

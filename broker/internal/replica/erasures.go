@@ -81,6 +81,7 @@ type Erasures struct {
 	unfinished atomic.Bool   // hidden is not empty; end may still be 0
 	following  atomic.Bool   // see inBackground
 	asked      atomic.Uint64 // numbers the questions for deletions
+	away       atomic.Uint64 // rises while the replica can miss deletions; see returned
 
 	mu       sync.Mutex
 	state    erase.State

@@ -69,7 +69,7 @@ func (p *Partition) History(key []byte, subject string, count int, below uint64,
 
 // CachedHistory is latest.Keeper.GetCached. An event loop may call it.
 func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs []*wire.Run, ok bool) {
-	if p.Erasures.Unfinished() {
+	if p.returned() || p.Erasures.Unfinished() {
 		return nil, false
 	}
 	return p.Latest.GetCached(key, subject, count)

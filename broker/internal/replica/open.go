@@ -176,6 +176,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
 		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
+			if leads {
+				p.Erasures.away.Store(0)
+			}
 			p.Attached.Lead(leads)
 			p.Followers.lead(leads, term)
 			rs.leadershipChanged(p, leads)
@@ -194,6 +197,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
 		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux.Generation(meta.Generation), rs.disk.Space.Full.Load, rs.MoveRate
+		if !isNew {
+			p.Erasures.away.Add(1)
+		}
 		cfg.Room = rs.disk.Space.Borrow
 		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
 		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost

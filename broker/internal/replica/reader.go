@@ -32,7 +32,7 @@ func (p *Partition) Reader(from uint64) *Reader {
 	return &Reader{part: p, log: *p.Raft.Reader(storage.Offset(from)), next: from}
 }
 
-// Survey returns a reader for counting records. It waits neither for the object store nor for other nodes, and it passes over damage. With hidden it
+// Survey returns a reader for counting records. It waits neither for the object store nor for a repair, and it passes over damage. With hidden it
 // also returns the erased and expired records that are still on the disk.
 func (p *Partition) Survey(from uint64, hidden bool) *Reader {
 	return &Reader{part: p, log: *p.Raft.Log().Reader(storage.Offset(from)), next: from, survey: true, hidden: hidden}
