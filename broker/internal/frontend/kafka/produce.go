@@ -26,6 +26,8 @@ const (
 	itemCost = 512
 	// leastProduceTime is how long the door waits for the log, if the client asks for less. Some send 0.
 	leastProduceTime = 5 * time.Second
+	// commitTime is the part of a request's time that congested partitions leave for the other ones.
+	commitTime = leastProduceTime / 2
 	// slowBatch is how long a batch may arrive before the request gets more time.
 	slowBatch = 10 * time.Millisecond
 )
@@ -184,7 +186,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 			return p.explain(err, s.producer, st)
 		}
 		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
-		if !p.door.Pause(wait) || p.ctx.Err() != nil {
+		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.door.Pause(wait) || p.ctx.Err() != nil {
 			return refused(kerr.RequestTimedOut, "%v", err)
 		}
 	}
