@@ -36,9 +36,11 @@ func (c copyCase) prepare(t *testing.T) (w *world, learner *machine) {
 	if c.compacted {
 		w.compactAll(producer)
 	}
-	w.machines[2].setRoutes(zoneLink(c.link))
-	time.Sleep(5 * time.Second) // the nodes estimate the round trip over a period
-	return w, w.machines[2]
+	learner = w.machines[2]
+	learner.setRoutes(zoneLink(c.link))
+	learner.run.host.Reset() // a new connection measures the round trip at once, and an old one only over a period
+	w.await("reconnect", patience, func() error { return errors.Join(learner.node().Catalog.Confirm(w.ctx), w.settled()) })
+	return w, learner
 }
 
 // compactAll makes the replicas of stream a keep their records without entries, by an erasure.
