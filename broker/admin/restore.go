@@ -9,6 +9,9 @@ import (
 // lineageNote names the note with Stream.restore_lineage.
 const lineageNote = "restore.lineage"
 
+// originNote names the note that overrides the origin with which a mirror was created.
+const originNote = "mirror.origin"
+
 // RestoreRecords implements adminv1.StreamServiceServer.
 func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
 	switch {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -41,7 +42,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects = st.Sealed, st.Former
 	if m := st.Mirror; m != nil {
-		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
+		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(st.Notes[originNote], m.Origin), Settings: m.Settings}
 	}
 	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
 	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
@@ -334,6 +335,11 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Restored = true
 		case "former_subjects":
 			update.Former = in.FormerSubjects
+		case "mirror.origin":
+			if in.Mirror.GetOrigin() == "" {
+				return nil, badField("stream.mirror.origin", "is empty")
+			}
+			update.Notes = cluster.Notes{originNote: in.Mirror.Origin}
 		case "sealed":
 			if !in.Sealed {
 				return nil, badField("stream.sealed", "is false: a seal cannot be undone")

@@ -41,6 +41,7 @@ type Mirror struct {
 	target     *adminv1.Stream
 	source     *Stream           // as last seen
 	checked    string            // the session of the source in which the last records were compared; empty after an error
+	refused    string            // an origin that the target does not store
 	sent       map[string]string // by consumer: the settings that the target has got
 	introduced bool
 	registered bool       // at the source; see register
@@ -308,7 +309,7 @@ func (m *Mirror) look(ctx context.Context) error {
 	if digest(st) != m.target.Mirror.Settings {
 		m.note("settings", "the settings of the stream have changed at the source since the mirror began, and the target does not follow them: compare both")
 	}
-	return nil
+	return m.storeOrigin(ctx)
 }
 
 // adapt gives the target the subjects and the partitions of the source.

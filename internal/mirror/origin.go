@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -30,7 +33,7 @@ func (m *Mirror) origin() string {
 func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 	last, known := m.source, m.origin()
 	switch {
-	case st.Origin == known:
+	case st.Origin == known || st.Origin == m.target.Mirror.Origin: // another process may have accepted it
 		return nil
 	case st.JetStream == nil || !strings.HasPrefix(known, jetStreamOrigin):
 		return ErrAnew
@@ -49,6 +52,21 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 		return ErrAnew
 	}
 	m.note("origin", "the source reports another creation time, and may be a new stream; the mirror follows it, because it has copied nothing yet")
+	return nil
+}
+
+// storeOrigin stores an accepted origin at the target. At the next start, the evidence for it may be gone.
+func (m *Mirror) storeOrigin(ctx context.Context) error {
+	origin := m.origin()
+	if origin == m.target.Mirror.Origin || origin == m.refused {
+		return nil
+	}
+	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Origin: origin}}, "mirror.origin")
+	if code := status.Code(err); code != codes.InvalidArgument && code != codes.PermissionDenied { // the first: an older node
+		return err
+	}
+	m.refused = origin
+	m.note("refused origin", "the source reports another creation time, which cannot be stored, so the next start compares messages again: %v", err)
 	return nil
 }
 

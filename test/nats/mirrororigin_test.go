@@ -123,6 +123,33 @@ func TestClusterMirrorOrigin(t *testing.T) {
 	}
 }
 
+// A creation time that the mirror has accepted stays valid when the source has none of the copied messages left.
+func TestClusterMirrorOriginIsStored(t *testing.T) {
+	m, ctx := newMoving(t, 1), limited(t)
+	relay := newRedating(t, m.old.nodes[0].address)
+	for code, name := range []string{"SAME", "RECREATED"} {
+		config, sides := jetstream.StreamConfig{Name: name}, name+" --to new:7420 --from nats://"+relay.Addr().String()
+		source, err := m.from.CreateStream(ctx, config)
+		must(t, err)
+		for _, redated := range []bool{false, true} {
+			relay.on.Store(redated)
+			m.publish(name, 10)
+			m.ends(m.start("tidewire mirror --once "+sides), 0, "")
+		}
+		if name == "RECREATED" {
+			must(t, m.from.DeleteStream(ctx, name))
+			_, err = m.from.CreateStream(ctx, config)
+			must(t, err)
+		}
+		for _, command := range []string{"--once ", "promote --yes "} {
+			must(t, source.Purge(ctx))
+			m.publish(name, 30)
+			m.ends(m.start("tidewire mirror "+command+sides), code, []string{"", "made anew"}[code])
+		}
+	}
+	m.reaches("SAME", 80)
+}
+
 // Neither side has a message of a drained work queue, but a running mirror knows the time of the last one.
 func TestClusterMirrorOriginWhileRunning(t *testing.T) {
 	m, ctx := newMoving(t, 1), limited(t)

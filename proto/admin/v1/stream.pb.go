@@ -1064,8 +1064,9 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// id_window, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects. Without a mask, all fields that
-	// are set in stream, except the last three. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
+	// id_window, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
+	// mirror.origin (no effect unless the stream is a mirror). Without a mask, all fields that are set in stream, except
+	// the last four. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
