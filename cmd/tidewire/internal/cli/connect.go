@@ -483,7 +483,7 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 			}
 			if err := unreachable(); err == nil {
 				if failures >= warnAt {
-					fmt.Fprintln(cn.App.Err, "no longer waiting for a leader")
+					fmt.Fprintln(cn.App.Err, "the wait for a leader has ended")
 				}
 				failures = 0
 			} else if failures++; failures == warnAt {

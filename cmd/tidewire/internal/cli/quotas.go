@@ -60,7 +60,7 @@ func (cn *Connection) Slowed() (why error) {
 	return why
 }
 
-// QuotaOf returns the quota that who has itself, or nil.
+// QuotaOf returns the quota that is set for exactly this user or role, or nil.
 func QuotaOf(all []*adminv1.Quota, who string) *adminv1.Quota {
 	if i := slices.IndexFunc(all, func(q *adminv1.Quota) bool { return q.Who == who }); i >= 0 {
 		return all[i]

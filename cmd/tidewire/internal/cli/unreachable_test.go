@@ -16,7 +16,7 @@ func TestReadersSayWhileALeaderIsUnreachable(t *testing.T) {
 	}
 	close(answers)
 	stop()
-	if want := "the records of some partitions may be delayed: node 2\nno longer waiting for a leader\n"; said.String() != want {
+	if want := "the records of some partitions may be delayed: node 2\nthe wait for a leader has ended\n"; said.String() != want {
 		t.Errorf("got %q, want %q", said, want)
 	}
 }

@@ -56,7 +56,7 @@ The exit code is 0 if the stream is promoted. A script can read the field missin
 				if out.Sealed {
 					state = "is sealed, as its source is"
 				}
-				fmt.Fprintf(a.Out, "stream %s is no longer a mirror of %s, and %s\n", out.Stream, out.Source, state)
+				fmt.Fprintf(a.Out, "stream %s has stopped mirroring %s, and %s\n", out.Stream, out.Source, state)
 				switch {
 				case out.Missing == nil:
 					fmt.Fprintf(a.Out, "it is not known how many records are missing: %s\n", out.Unknown)

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
-// Who logs does not wait for whoever reads the log, and what comes meanwhile is kept as far as there is room.
+// The logger does not block if nobody reads its output. It buffers lines until the buffer is full.
 func TestLogThatNobodyReads(t *testing.T) {
 	read, write := io.Pipe() // a write waits until it is read
 	log, _, err := logger((&cli.App{Err: write}), "info", "text")
