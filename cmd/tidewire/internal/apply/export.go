@@ -58,7 +58,7 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 	now := &applyplan.State{Keep: map[applyplan.Thing]bool{}}
 	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
 	err := cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
-		now.Streams, _, err = cli.ConfirmedStreams(ctx, s)
+		now.Streams, _, err = cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{Confirmed: true})
 		return err
 	})
 	if err == nil && kinds[applyplan.KindConsumer] {

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -18,21 +19,9 @@ func (cn *Connection) Access(ctx context.Context, what string, f func(context.Co
 }
 
 // DeletedStreams are those that wait for their purge.
-func DeletedStreams(ctx context.Context, s adminv1.StreamServiceClient) (out []*adminv1.Stream, err error) {
-	for token := ""; ; {
-		page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, ShowDeleted: true, ShowPartitions: true})
-		if err != nil {
-			return nil, err
-		}
-		for _, st := range page.Streams {
-			if st.DeleteTime != nil {
-				out = append(out, st)
-			}
-		}
-		if token = page.NextPageToken; token == "" {
-			return out, nil
-		}
-	}
+func DeletedStreams(ctx context.Context, s adminv1.StreamServiceClient) ([]*adminv1.Stream, error) {
+	all, _, err := ListStreams(ctx, s, &adminv1.ListStreamsRequest{ShowDeleted: true, ShowPartitions: true})
+	return slices.DeleteFunc(all, func(st *adminv1.Stream) bool { return st.DeleteTime == nil }), err
 }
 
 // ListConsumers returns all consumers, and the names of the partitions that did not answer.
@@ -57,18 +46,28 @@ func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separat
 	}
 }
 
-// ConfirmedStreams returns the streams that the user may see, as a majority confirms them. partial says that the cluster has more.
-func ConfirmedStreams(ctx context.Context, s adminv1.StreamServiceClient) (all []*adminv1.Stream, partial bool, err error) {
-	for token := ""; ; {
-		page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, Confirmed: true})
+// ListStreams returns the streams of all pages of r. partial says that the cluster has more than the user may see.
+func ListStreams(ctx context.Context, s adminv1.StreamServiceClient, r *adminv1.ListStreamsRequest) (all []*adminv1.Stream, partial bool, err error) {
+	for r.PageSize = 1000; ; {
+		page, err := s.ListStreams(ctx, r)
 		if err != nil {
 			return nil, false, err
 		}
 		all = append(all, page.Streams...)
-		if token = page.NextPageToken; token == "" {
+		if r.PageToken = page.NextPageToken; r.PageToken == "" {
 			return all, page.Partial, nil
 		}
 	}
+}
+
+// Stream asks the admin API for a stream. It returns nil if that fails.
+func (cn *Connection) Stream(ctx context.Context, r *adminv1.GetStreamRequest) (st *adminv1.Stream) {
+	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, r)
+		st = got.GetStream()
+		return err
+	})
+	return st
 }
 
 func (cn *Connection) Backups(ctx context.Context, what string, f func(context.Context, adminv1.BackupServiceClient) error) error {

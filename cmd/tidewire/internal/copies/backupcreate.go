@@ -205,7 +205,7 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 func chosen(ctx context.Context, cn *cli.Connection, named []string, note func(string)) (all []*adminv1.Stream, names []string, err error) {
 	var partial bool
 	err = cn.Admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
-		all, partial, err = cli.ConfirmedStreams(ctx, s)
+		all, partial, err = cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{Confirmed: true})
 		return err
 	})
 	if err != nil {

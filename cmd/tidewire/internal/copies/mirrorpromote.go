@@ -77,10 +77,7 @@ The exit code is 0 if the stream is promoted. A script can read the field missin
 
 func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (out promotedJSON, err error) {
 	ctx, failed := c.Context(), "stream "+stream+" was not promoted"
-	note := func(text string) {
-		out.Notes = append(out.Notes, text)
-		fmt.Fprintln(s.target.App.Err, "note: "+text)
-	}
+	note := noter(s.target.App, &out.Notes)
 	m, err := s.openTarget(c, ctx, stream, note)
 	if err != nil {
 		return out, err

@@ -68,13 +68,8 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 
 // mayKeepLatest reports whether a stream keeps only the newest records of each key, or no node says whether it does.
 func mayKeepLatest(ctx context.Context, cn *cli.Connection, st *client.Stream) bool {
-	keeps := false
-	err := cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
-		keeps = got.GetStream().GetKeepLatest() > 0
-		return err
-	})
-	return err != nil || keeps
+	got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+	return got == nil || got.KeepLatest > 0
 }
 
 // served lists streams. While one of their partitions has no leader, for example because nodes have just restarted, it asks again
@@ -260,18 +255,13 @@ func servedStreams(ctx context.Context, cn *cli.Connection, cl *client.Client, f
 // whyNotServed is errNotServed with the nodes that are down, if the admin API tells them.
 func whyNotServed(ctx context.Context, cn *cli.Connection, cl *client.Client, st *client.Stream, p *client.Partition) error {
 	var down []string
-	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
-		down = nil
-		for _, at := range got.GetStream().GetPartitionStates() {
-			for _, r := range at.Replicas {
-				if at.Number == p.Number && !r.Reachable {
-					down = append(down, strconv.FormatUint(r.Node, 10))
-				}
+	for _, at := range cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID}).GetPartitionStates() {
+		for _, r := range at.Replicas {
+			if at.Number == p.Number && !r.Reachable {
+				down = append(down, strconv.FormatUint(r.Node, 10))
 			}
 		}
-		return err
-	})
+	}
 	switch len(down) {
 	case 0:
 		return cmp.Or(cl.Unreachable(), errNotServed(st, p))

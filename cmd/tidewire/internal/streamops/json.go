@@ -120,25 +120,25 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 // AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It leaves st as it is if the
 // node does not answer.
 func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
-	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
-		st.Restoring = got.GetStream().GetRestoring()
-		st.Sealed, st.Former, st.Finished = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects(), got.GetStream().GetRemovesFinished()
-		if m := got.GetStream().GetMirror(); m != nil {
-			st.MirrorOf, st.Restoring = m.Source, false
+	got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+	if got == nil {
+		return
+	}
+	st.Restoring = got.GetRestoring()
+	st.Sealed, st.Former, st.Finished = got.GetSealed(), got.GetFormerSubjects(), got.GetRemovesFinished()
+	if m := got.GetMirror(); m != nil {
+		st.MirrorOf, st.Restoring = m.Source, false
+	}
+	st.SetTiering(got)
+	st.SetSettings(got)
+	for i, p := range got.GetPartitionStates() {
+		if i >= len(st.Partitions) || st.Replicas < 2 {
+			break
 		}
-		st.SetTiering(got.GetStream())
-		st.SetSettings(got.GetStream())
-		for i, p := range got.GetStream().GetPartitionStates() {
-			if i >= len(st.Partitions) || st.Replicas < 2 {
-				break
-			}
-			for _, r := range p.Replicas {
-				st.Partitions[i].Replicas = append(st.Partitions[i].Replicas, ReplicaJSON{r.Node, r.Role, r.Reachable, r.EndOffset, r.Lag})
-			}
+		for _, r := range p.Replicas {
+			st.Partitions[i].Replicas = append(st.Partitions[i].Replicas, ReplicaJSON{r.Node, r.Role, r.Reachable, r.EndOffset, r.Lag})
 		}
-		return err
-	})
+	}
 }
 
 // ErasingText says which nodes still have records that are to be erased; "" if there are none.

@@ -74,15 +74,11 @@ func streamLsCommand(a *cli.App) *cobra.Command {
 func described(ctx context.Context, cn *cli.Connection) map[uint64]*adminv1.Stream {
 	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		for token := ""; ; {
-			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
-			for _, st := range page.GetStreams() {
-				out[st.Id] = st
-			}
-			if token = page.GetNextPageToken(); err != nil || token == "" {
-				return err
-			}
+		all, _, err := cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{})
+		for _, st := range all {
+			out[st.Id] = st
 		}
+		return err
 	})
 	return out
 }

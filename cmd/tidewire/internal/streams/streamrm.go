@@ -42,7 +42,9 @@ undelete brings the stream back. --purge removes the records now, which frees th
 				if err != nil {
 					return streamops.NoStream(c.Context(), cn, "stream "+args[0]+" was not deleted", args[0], err)
 				}
-				if err := cn.Confirm(c, st.Name, removeQuestion(&st, archived(c.Context(), cn, st.ID), purge), yes); err != nil {
+				archived := streamops.ArchivedText(cn.Stream(c.Context(), &adminv1.GetStreamRequest{Id: st.ID}))
+				question := fmt.Sprintf("Delete stream %s? %s", st.Name, streamops.RemovedRecords(&st, archived, purge))
+				if err := cn.Confirm(c, st.Name, question, yes); err != nil {
 					return err
 				}
 				gone, err := remove(c.Context(), cn, &st, purge)
@@ -59,20 +61,6 @@ undelete brings the stream back. --purge removes the records now, which frees th
 	cn.CompleteStreams(c)
 	v = a.View(c, removed{})
 	return c
-}
-
-// archived returns streamops.ArchivedText of a stream; nothing if the admin API does not answer.
-func archived(ctx context.Context, cn *cli.Connection, id uint64) (text string) {
-	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})
-		text = streamops.ArchivedText(got.GetStream())
-		return err
-	})
-	return text
-}
-
-func removeQuestion(st *client.Stream, archived string, purge bool) string {
-	return fmt.Sprintf("Delete stream %s? %s", st.Name, streamops.RemovedRecords(st, archived, purge))
 }
 
 // remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise

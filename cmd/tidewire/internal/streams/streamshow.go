@@ -35,8 +35,9 @@ replica "lacks" the records that the leader has and the replica has not stored y
 				defer cancel()
 				st, err := cl.Stream(first, args[0])
 				if err != nil && !errors.Is(err, client.ErrUnknownStream) {
-					if known, ok := known(ctx, cn, args[0]); ok {
-						st, err = known, nil
+					// The admin API answers even if a partition has no leader.
+					if known := cn.Stream(ctx, &adminv1.GetStreamRequest{Name: args[0]}); known != nil {
+						st, err = streamops.FromAdmin(known), nil
 					}
 				}
 				if err != nil {
@@ -56,18 +57,6 @@ replica "lacks" the records that the leader has and the replica has not stored y
 	cn.CompleteStreams(c)
 	v = a.View(c, streamops.StreamJSON{})
 	return c
-}
-
-// known asks the admin API for a stream. That works even if a partition has no leader.
-func known(ctx context.Context, cn *cli.Connection, name string) (st client.Stream, ok bool) {
-	err := cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name})
-		if err == nil {
-			st = streamops.FromAdmin(got.Stream)
-		}
-		return err
-	})
-	return st, err == nil
 }
 
 // addErasures asks for unfinished erasures. It leaves st as it is if the node does not answer, or is too old.
