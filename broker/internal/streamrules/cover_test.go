@@ -333,3 +333,20 @@ func TestLookLastDuringRemoval(t *testing.T) {
 		}
 	}
 }
+
+// A consumer does without the index only if it gets the record at each offset.
+func TestNeeds(t *testing.T) {
+	for name, c := range usualSettings {
+		s, l := c.open(t)
+		l.stream.Subjects = []string{"a.*", "b.*"}
+		for _, filters := range [][]string{nil, {"*.*"}, l.stream.Subjects} {
+			if got := s.Needs(5, filters); (got == End) != (name == "no limits" || name == "max_age") {
+				t.Errorf("%s, filters %q: %d", name, filters, got)
+			}
+		}
+		filtered := s.Needs(5, []string{"a.*"})
+		if l.gaps = true; filtered != 5 || s.Needs(5, nil) != 5 {
+			t.Errorf("%s: %d with a filter, %d with gaps", name, filtered, s.Needs(5, nil))
+		}
+	}
+}

@@ -1,5 +1,12 @@
 package streamrules
 
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
 // A description of a stream waits while the node reads up to so many records and bytes from its disk.
 const (
 	quickRecords = 1 << 20
@@ -27,9 +34,7 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	r, unread, local := m.rules, m.end-m.young, !s.log.InStore(m.young)
 	average := float64(m.bytes) / float64(max(m.end-m.start, 1))
 	switch {
-	case local && unread <= quickRecords && float64(unread)*average <= quickBytes,
-		r.stream.KeepLatest > 0, r.Rollups, r.TTL, r.Policy == Interest, s.log.HasGaps(),
-		r.stream.Partitions[0].Span(m.start, m.end) < m.end-m.start: // a recovery has skipped offsets
+	case local && unread <= quickRecords && float64(unread)*average <= quickBytes, !s.dense(r, m.start):
 		return nil, nil
 	case local && !s.tooLarge.Load():
 		s.wanted.Store(true)
@@ -37,8 +42,7 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	s.Mu.Lock()
 	count := min(unread, m.end-min(s.Index.Deleted, m.end))
 	s.Mu.Unlock()
-	// The limits must not move first, or a client that starts there could skip records: sizes vary, and a promoted
-	// mirror or a restored stream can have gaps of which HasGaps does not know.
+	// The limits must not move first, or a client that starts there could skip records: sizes vary.
 	first := m.end - count
 	if most := r.limits.MaxRecords; most > 0 && !r.KeepsWhenFull() {
 		count = min(count, most)
@@ -48,4 +52,28 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	}
 	bytes := uint64(float64(count) * average)
 	return &Estimate{First: first, End: m.end, Records: count, Bytes: bytes, InStore: s.log.InStore(first)}, nil
+}
+
+// dense reports whether the stream holds a record at each offset after its oldest one. start is that of the log.
+func (s *Stream) dense(r *Rules, start uint64) bool {
+	return r.stream.KeepLatest == 0 && !r.Rollups && !r.TTL && r.Policy != Interest && !s.log.HasGaps() &&
+		!slices.ContainsFunc(r.stream.Partitions[0].Losses, func(l cluster.Loss) bool { return l.End > start })
+}
+
+// Needs returns from which offset on a consumer at from needs the index. That is End if reading its backlog takes long,
+// and the offsets alone tell which records it gets. The stream can change, so the consumer asks before each round.
+func (s *Stream) Needs(from uint64, filters []string) uint64 {
+	if from >= s.from.Load() || s.Near(from) {
+		return from
+	}
+	r := s.Rules()
+	start, end, _ := s.log.Bounds()
+	mayDrop := r.Consumed() || !r.KeepsWhenFull() && r.exceeds(end-start, End) // only the index knows the sizes
+	selects := len(filters) > 0 && slices.ContainsFunc(r.stream.AllSubjects(), func(subject string) bool {
+		return !slices.ContainsFunc(filters, func(f string) bool { return wire.Covers(f, subject) })
+	})
+	if mayDrop || selects || !s.dense(r, start) {
+		return from
+	}
+	return End
 }

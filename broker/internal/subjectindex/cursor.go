@@ -3,6 +3,8 @@ package subjectindex
 import "slices"
 
 // Cursor is where a consumer is in the index, which counts for it how many records are left.
+//
+// A cursor can be below Index.From if the caller knows that each offset there has a record that the cursor wants.
 type Cursor struct {
 	Want *Selection
 	Only []uint64 // first it wants just these records; ascending
@@ -41,11 +43,31 @@ func (c *Cursor) miss(x *Index, offset uint64) {
 	}
 }
 
+// missUnread notes that the records of [from, to), which the index has not read, are deleted.
+func (c *Cursor) missUnread(from, to uint64) {
+	for ; len(c.Only) > 0 && c.Only[0] < to; c.Only = c.Only[1:] {
+		c.Left--
+		c.Missed.Add(Loss{c.Only[0], c.Only[0] + 1, 1})
+	}
+	if from = max(from, c.Next); from < to {
+		c.Left -= to - from
+		c.Missed.Add(Loss{from, to, to - from})
+	}
+}
+
+// Peek returns the first record from c.Next on that the cursor wants.
+func (x *Index) Peek(c *Cursor) (offset uint64, found bool) {
+	if n := x.Unread(c.Next); n > 0 {
+		return x.From - n, true
+	}
+	return x.Find(c.Next, c.Want)
+}
+
 // Take returns the next record for the consumer, if there is one, and how many are left after it.
 func (x *Index) Take(c *Cursor) (offset, left uint64, ok bool) {
 	if len(c.Only) > 0 {
 		offset, c.Only = c.Only[0], c.Only[1:]
-	} else if offset, ok = x.Find(c.Next, c.Want); !ok {
+	} else if offset, ok = x.Peek(c); !ok {
 		c.Next = max(c.Next, x.Next)
 		return 0, 0, false
 	} else {

@@ -26,6 +26,12 @@ func (x *Index) Gone(offset uint64) bool {
 	return offset < x.Deleted || offset >= x.From && x.At(offset) == 0
 }
 
+// Unread returns how many offsets from this one on are below From, and not deleted.
+func (x *Index) Unread(from uint64) uint64 { return x.From - min(max(from, x.Deleted), x.From) }
+
+// Hidden returns how many offsets below Next are Gone.
+func (x *Index) Hidden() uint64 { return x.Next - x.Seen - x.Unread(0) }
+
 // Find returns the first record from an offset on that the selection wants; nil wants all.
 func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	for at := max(from, x.First, x.low); at < x.Next; at++ {
@@ -41,8 +47,9 @@ func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	return x.Next, false
 }
 
-// Count returns how many records from an offset on the selection wants.
+// Count returns how many records from an offset on the selection wants. Each Unread offset counts as one.
 func (x *Index) Count(from uint64, want *Selection) (n uint64) {
+	n = x.Unread(from)
 	for at := max(from, x.First); at < x.Next; {
 		b, end := &x.blocks[x.blockOf(at)], x.blockEnd(at)
 		switch whole := at == b.first; {

@@ -227,7 +227,7 @@ func (x *Index) Replace(wider *Index) {
 		if c.Want != nil { // the subjects have other numbers
 			c.Want.Known = nil
 		}
-		c.Only = slices.DeleteFunc(c.Only, func(offset uint64) bool { return x.At(offset) == 0 })
+		c.Only = slices.DeleteFunc(c.Only, x.Gone)
 		x.Open(c)
 	}
 }

@@ -24,6 +24,11 @@ func (x *Index) NoteDeleted(start, first uint64) {
 			c.Missed.Add(Loss{from, start, start - from})
 		}
 	}
+	if to := min(max(start, first), x.From); x.Deleted < to {
+		for c := range x.Cursors {
+			c.missUnread(x.Deleted, to)
+		}
+	}
 	x.Deleted = max(x.Deleted, start, first)
 	x.lost = slices.DeleteFunc(x.lost, func(l Loss) bool { return l.End <= x.Deleted })
 }

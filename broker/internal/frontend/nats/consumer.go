@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
@@ -192,7 +191,7 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
-		k.backOff(k.stream.held.LookFrom(streamrules.End, nil))
+		k.backOff(k.stream.held.LookFrom(k.needs(k.config), nil))
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until
@@ -284,6 +283,7 @@ func (k *consumer) next(now time.Time) (r *record, m message) {
 			k.backOff(err)
 		case r == nil:
 			k.ledger.Pass(o.Offset, lost)
+			k.backOff(k.stream.held.Cover(o.Offset)) // a backlog that was counted by its offsets may have more gaps
 		default:
 			m = k.offer(r, o)
 			at := k.pace.Earliest(k.config, r.offset, k.storedAt(r), m.size())
@@ -307,7 +307,7 @@ func (k *consumer) giveBack(r *record) {
 // single reads one record. It returns nil if the record is gone.
 func (k *consumer) single(offset uint64) (r *record, err error) {
 	k.stream.mu.Lock()
-	visible := k.stream.index.At(offset) != 0
+	visible := !k.stream.index.Gone(offset)
 	k.stream.mu.Unlock()
 	if visible {
 		_, err = k.stream.log.At(offset, func(found *Record) { r = copyOf(found) })

@@ -41,11 +41,10 @@ var consumerFunctions = []function{
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
-	if err := k.stream.held.LookFrom(streamrules.End, nil); err != nil {
-		return nil, err
-	}
+	var err error
 	nodes := k.stream.replicas()
 	ok := k.inbox.Ask(func() {
+		err = k.stream.held.LookFrom(k.needs(k.config), nil)
 		k.forget()
 		info = jsapi.NewConsumerInfo(k.stream.log.Stream().Name, k.shown.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
@@ -54,6 +53,9 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	})
 	if !ok {
 		return nil, k.errEnded()
+	}
+	if err != nil {
+		return nil, err
 	}
 	return info, nil
 }
@@ -174,7 +176,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 	if state == nil {
 		from, err = s.coverStart(k.config, position)
 	} else {
-		from = ledger.Needs(state)
+		from = s.held.Needs(ledger.Needs(state), k.config.AllFilters())
 	}
 	if err == nil && state == nil {
 		timed, err = s.startOffset(k.config)
@@ -372,6 +374,9 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 		return err
 	}
 	return k.change(func() error {
+		if err := k.stream.held.Cover(k.needs(next.Config)); err != nil {
+			return err
+		}
 		defer k.stream.kept().Claim(k.name)()
 		if keep && k.id.Load() == 0 && k.stream.kept().State(k.name) != nil { // it was only in memory, and another door has its name
 			return errNameInUse

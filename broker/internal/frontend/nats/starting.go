@@ -8,14 +8,15 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
-// A consumer starts when the index knows the records from its position on. For one that lags, that takes long. So the
+// A consumer starts when the index has what streamrules.Stream.Needs says. For one that lags, that can take long. So the
 // functions here read the log without a lock or a goroutine that other consumers need.
 
 // needs returns from which offset on a stored consumer needs the index.
 func (s *stream) needs(name string) uint64 {
 	cs := s.kept()
-	if state := cs.State(name); cs.Settings(name, state) != nil {
-		return ledger.Needs(state)
+	state := cs.State(name)
+	if known := cs.Settings(name, state); known != nil {
+		return s.held.Needs(ledger.Needs(state), known.Config.AllFilters())
 	}
 	return streamrules.End
 }
@@ -38,7 +39,15 @@ func (s *stream) coverStart(c *jsapi.ConsumerConfig, position *uint64) (from uin
 	if position != nil {
 		from = min(from, *position)
 	}
+	if c.Deliver != "last_per_subject" {
+		from = s.held.Needs(from, c.AllFilters())
+	}
 	return from, s.held.Cover(from)
+}
+
+// needs returns from which offset on the consumer needs the index with these settings.
+func (k *consumer) needs(c *jsapi.ConsumerConfig) uint64 {
+	return k.stream.held.Needs(k.ledger.Oldest(), c.AllFilters())
 }
 
 // lookAtStart calls f with the index in which a consumer starts. The last record that coverStart has found for a new

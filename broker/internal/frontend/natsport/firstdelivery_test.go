@@ -13,7 +13,8 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 )
 
-// After an election, consumers at the end download nothing from the object store. One at the beginning gets all records.
+// After an election, consumers at the end download nothing from the object store. Nor does the count of
+// an unfiltered backlog.
 func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, ServeNATS, Tiers(t.TempDir()))
@@ -78,8 +79,11 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	if _, got := h.Message(); !strings.Contains(got, fmt.Sprint("wrong last sequence: ", count+1)) {
 		t.Errorf("a publish with a wrong condition gets %s", got)
 	}
+	create("behind", `"max_ack_pending":-1`, count+1)
+	create("replay", `"deliver_policy":"all"`, count+1)
+	create("middle", `"deliver_policy":"by_start_sequence","opt_start_seq":101`, count-99)
 	if got := Expect(t, leader, nil)[read] - before; got > 0 {
-		t.Errorf("requests for the end have downloaded %.0f bytes", got)
+		t.Errorf("the requests have downloaded %.0f bytes", got)
 	}
 	var info NatsInfo
 	h.Ask("$JS.API.STREAM.INFO.orders", "", &info)
@@ -91,6 +95,11 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	for i := range count {
 		gets(TieredValue(i), count-i)
 	}
+	pull("middle", "")
+	gets(TieredValue(100), count-100)
+	create("replay", `"filter_subject":"orders.rare"`, 1)
+	pull("middle", "")
+	gets(TieredValue(101), count-101)
 	h.do("orders.new", "other")
 	h.do("orders.rare", "newer")
 	pull("rare", "")

@@ -38,7 +38,7 @@ func (l *Ledger) acknowledgeLate(offset uint64) {
 	l.unspend(offset)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.wantsLocked(offset) && l.openFromLocked(offset) > offset {
+	if offset >= l.index.From && l.wantsLocked(offset) && l.openFromLocked(offset) > offset {
 		l.acked(offset)
 	}
 }
@@ -84,7 +84,7 @@ func (l *Ledger) takeEarlier(offset uint64) bool {
 	defer l.mu.Unlock()
 	c := &l.cursor
 	for l.wantsLocked(offset) && c.Next <= offset {
-		at, _ := l.index.Find(c.Next, c.Want)
+		at, _ := l.index.Peek(c)
 		l.untold.Add(l.index.LostIn(c.Next, at))
 		c.Only, c.Next = append(c.Only, at), at+1
 	}

@@ -150,8 +150,8 @@ func (l *Ledger) Matches(subject string) bool { return l.cursor.Want.Matches(sub
 
 // wantsLocked reports whether the stream has a record at the offset, and the filters match it.
 func (l *Ledger) wantsLocked(offset uint64) bool {
-	id := l.index.At(offset)
-	return id != 0 && l.cursor.Want.Wants(l.index, id)
+	x := l.index
+	return !x.Gone(offset) && (offset < x.From || l.cursor.Want.Wants(x, x.At(offset)))
 }
 
 // search returns the position of the first pending record from an offset on.
@@ -207,7 +207,7 @@ func (l *Ledger) GiveBack(offset uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
-	if l.find(offset) != nil || l.index.At(offset) == 0 {
+	if l.find(offset) != nil || l.index.Gone(offset) {
 		return false
 	}
 	c.Only = slices.Insert(c.Only, 0, offset)
@@ -392,13 +392,13 @@ func (l *Ledger) Follow() {
 // sweepLocked stops waiting for the acks of records that the stream has removed.
 func (l *Ledger) sweepLocked() {
 	x := l.index
-	if l.hidden == x.Next-x.Seen {
+	if l.hidden == x.Hidden() {
 		return
 	}
-	l.hidden = x.Next - x.Seen
+	l.hidden = x.Hidden()
 	var gone []*delivery
 	for _, d := range l.pending {
-		if x.At(d.offset) == 0 {
+		if x.Gone(d.offset) {
 			gone = append(gone, d)
 		}
 	}
@@ -470,6 +470,13 @@ func (l *Ledger) Floor() uint64 {
 		return min(l.floor.Stream, l.openFromLocked(0))
 	}
 	return min(l.Delivered.Stream, l.openFromLocked(0))
+}
+
+// Oldest returns the lowest offset that the consumer may still deliver.
+func (l *Ledger) Oldest() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(l.openFromLocked(0), l.index.Deleted)
 }
 
 // OldestFailure describes the oldest pending record. It has no Deliveries if none has failed.

@@ -27,7 +27,11 @@ type world struct {
 }
 
 func newWorld(t *testing.T, c jsapi.ConsumerConfig, subjects ...string) *world {
-	w := &world{t: t, x: subjectindex.New(0, 0), config: &c, now: time.UnixMilli(1e12)}
+	return worldWith(t, c, subjectindex.New(0, 0), subjects...)
+}
+
+func worldWith(t *testing.T, c jsapi.ConsumerConfig, x *subjectindex.Index, subjects ...string) *world {
+	w := &world{t: t, x: x, config: &c, now: time.UnixMilli(1e12)}
 	w.publish(subjects...)
 	w.open().BeginLocked(w.x, 0, 0)
 	w.apply(func(out *consumers.Commands) { out.ConfigureNoted("c", w.From(), new(c.Native()), "note") })
@@ -236,5 +240,58 @@ func TestMarkHasAllGivenUp(t *testing.T) {
 	w.restart()
 	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != mostSpent {
 		t.Errorf("the mark has %v, and lists %d records", m.GivenUp(), len(m.Spent))
+	}
+}
+
+// A consumer whose backlog the index has not read does the same as one with a complete index.
+func TestUnreadBacklog(t *testing.T) {
+	const end = 60
+	indexFrom := func(from uint64) *subjectindex.Index {
+		x := subjectindex.New(from, 0)
+		for x.From = from; x.Next < end; {
+			x.Add(x.Next, []byte("a"), 0)
+		}
+		return x
+	}
+	history := func(seed, from uint64) (seen []string) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		c := jsapi.ConsumerConfig{Ack: []string{"explicit", "all", "none"}[r.IntN(3)], AckWait: 5 * time.Second, Filter: "a"}
+		w := worldWith(t, c, indexFrom(from))
+		var got []*jsapi.Ack
+		for range 200 {
+			switch n := r.IntN(14); {
+			case n < 5:
+				if a := w.deliver(); a != nil {
+					got, seen = append(got, a), append(seen, fmt.Sprint(a))
+				}
+			case n < 8 && len(got) > 0:
+				w.Acknowledge(got[max(0, len(got)-1-r.IntN(5))], w.now)
+			case n == 8:
+				w.now = w.now.Add(2 * time.Second)
+			case n == 9:
+				w.x.NoteDeleted(min(w.x.Deleted+r.Uint64N(8), end), 0)
+				w.x.Trim(w.x.Deleted)
+			case n == 10:
+				w.x.Replace(indexFrom(w.x.From - min(w.x.From, r.Uint64N(4))))
+			case n == 11:
+				w.save()
+			case n == 12:
+				w.restart()
+			case n == 13:
+				if o, ok := w.Next(func() bool { return true }); ok {
+					w.GiveBack(o.Offset)
+				}
+			}
+			seen = append(seen, w.info(), fmt.Sprint(w.Missed()))
+		}
+		return seen
+	}
+	for seed := range uint64(300) {
+		got := history(seed, end)
+		for i, want := range history(seed, 0) {
+			if got[i] != want {
+				t.Fatalf("seed %d: got %q, want %q at the end", seed, got[max(0, i-6):i+1], want)
+			}
+		}
 	}
 }

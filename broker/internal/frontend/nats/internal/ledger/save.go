@@ -190,6 +190,9 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
 	l.untold = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
 	c.Next, c.Missed = max(to, x.First), x.MissedSince(open, to)
+	if x.Unread(to) > 0 {
+		c.Next = max(to, x.Deleted)
+	}
 	for _, offset := range open {
 		if l.untold.Add(x.LostIn(offset, offset+1)); l.wantsLocked(offset) {
 			c.Only = append(c.Only, offset)
@@ -204,7 +207,7 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		l.Delivered, l.floor = jsapi.Place{Consumer: at[0], Stream: at[1]}, jsapi.Place{Consumer: at[2], Stream: at[3]}
 		l.older, l.spent = m.Older, m.Spent
 	case k.Note == "": // an older version has stored it, and has not counted
-		l.Delivered = jsapi.Place{Consumer: x.Count(x.First, c.Want) - c.Left, Stream: to}
+		l.Delivered = jsapi.Place{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
 	}
 	if k.From > at[4] { // the consumer has not finished these records itself
@@ -215,6 +218,6 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 			l.floor = jsapi.Place{Consumer: l.pending[0].number - 1, Stream: l.pending[0].offset}
 		}
 	}
-	l.hidden = x.Next - x.Seen + 1 // so that it sweeps
+	l.hidden = x.Hidden() + 1 // so that it sweeps
 	l.sweepLocked()
 }
