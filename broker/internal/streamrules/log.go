@@ -42,7 +42,7 @@ type Store interface {
 	Term() uint64
 	// InStore reports whether a read at an offset waits for the object store.
 	InStore(offset uint64) bool
-	// HasGaps reports whether single records were removed, erased or left out by a mirror, or can expire.
+	// HasGaps reports whether single records were removed, erased or left out by a mirror or a restore, or can expire.
 	HasGaps() bool
 	// Now returns the time of the node, and whether anything may be deleted by that clock.
 	Now() (now time.Time, trusted bool)

@@ -11,6 +11,9 @@ import (
 // Note is the name of the note of a stream with the settings that a NATS client has given, in the JSON of JetStream.
 const Note = "nats"
 
+// GapsNote is the name of the note of a stream in which a mirror or a restore has left offsets without a record.
+const GapsNote = "gaps"
+
 // The policies that remove a record when consumers have finished it.
 const (
 	WorkQueue = "workqueue" // when one has

@@ -123,5 +123,6 @@ func (l Log) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs()
 func (l Log) InStore(offset uint64) bool { return l.p.InStore(offset) }
 
 func (l Log) HasGaps() bool {
-	return l.p.Erasures.Removals() != 0 || l.p.Hides() || l.p.Stream().Restoring
+	st := l.p.Stream()
+	return l.p.Erasures.Removals() != 0 || l.p.Hides() || st.Restoring || st.Notes[streamrules.GapsNote] != ""
 }

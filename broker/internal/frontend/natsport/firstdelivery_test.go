@@ -8,9 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // After an election, consumers at the end download nothing from the object store. Nor does the count of
@@ -106,4 +109,33 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	gets("newer", 0)
 	pull("tail", "")
 	gets("other", 1)
+}
+
+// The gaps that a large stream has got from its source are no messages.
+func TestNATSCountsCopiedGaps(t *testing.T) {
+	t.Parallel()
+	const count, far = 40, 2 << 20
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	h := holderAt(t, n)
+	for name, c := range map[string]struct{ step, end uint64 }{"between": {step: far}, "after": {1, far}, "none": {step: 1}} {
+		st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
+		LeaderOf(t, []*node.Node{n}, st)
+		restore := admin.Restore{Stream: st.ID, Start: 7, End: c.end}
+		for i := range uint64(count) {
+			run := wire.Run{Base: 7 + i*c.step, Time: 5000, Batches: Batch(t, 0, Values(name, 1, "%050000d")...)}
+			restore.Runs = run.AppendTo(restore.Runs)
+		}
+		if _, err := Operator(n).Restore(t.Context(), restore); err != nil {
+			t.Fatal(err)
+		}
+		st, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var info NatsInfo
+		h.Ask("$JS.API.STREAM.INFO."+name, "", &info)
+		if info.State.Messages != count || (len(st.Notes) == 0) != (name == "none") {
+			t.Errorf("%s: %d messages, and the notes %v", name, info.State.Messages, st.Notes)
+		}
+	}
 }
