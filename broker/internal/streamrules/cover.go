@@ -185,6 +185,8 @@ func (s *Stream) closeBuildsIf(ends func(*Stream) bool) {
 
 // finish reads the rest of the log into a build, and takes over its index.
 func (s *Stream) finish(b *Stream) error {
+	s.building.Add(1)
+	defer s.building.Add(-1)
 	b.reading.Lock()
 	defer b.reading.Unlock()
 	if s.from.Load() <= b.from.Load() { // the index has grown while the caller waited

@@ -34,6 +34,7 @@ type memoryLog struct {
 
 func (l *memoryLog) Stream() *cluster.Stream               { return l.stream }
 func (*memoryLog) Term() uint64                            { return 1 }
+func (*memoryLog) Gone() bool                              { return false }
 func (*memoryLog) Leads() bool                             { return true }
 func (*memoryLog) Removes() bool                           { return true }
 func (l *memoryLog) HasGaps() bool                         { return l.gaps }
@@ -349,4 +350,33 @@ func TestNeeds(t *testing.T) {
 			t.Errorf("%s: %d with a filter, %d with gaps", name, filtered, s.Needs(5, nil))
 		}
 	}
+}
+
+// An index stays during a build, with a consumer and with requests. Without them it gives its memory back.
+func TestUnusedIndexEnds(t *testing.T) {
+	other, l := settings{}.open(t)
+	all := &Streams{Memory: other.budget}
+	defer all.Close()
+	s := all.Of(l)
+	sweep := func(when string, count int32, ends bool) {
+		for range count {
+			all.Sweep()
+		}
+		if s.Stale() != ends || (all.Memory.Used() == 0) != ends {
+			t.Fatalf("%s: stale %t, %d bytes", when, s.Stale(), all.Memory.Used())
+		}
+	}
+	l.before = func(offset uint64) error {
+		if offset == 500 {
+			sweep("during a build", 2*idleSweeps, false)
+		}
+		return nil
+	}
+	check(t, s.Look(func(x *subjectindex.Index) { x.Open(new(subjectindex.Cursor)) }))
+	sweep("with a consumer", 2*idleSweeps, false)
+	clear(s.Index.Cursors)
+	all.Of(l)
+	sweep("after a request", idleSweeps, false)
+	sweep("without a user", 1, true)
+	check(t, all.Of(l).LookFrom(900, nil))
 }

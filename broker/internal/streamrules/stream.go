@@ -34,6 +34,9 @@ type Stream struct {
 	wanted   atomic.Bool   // Tend has to index the whole stream
 	tooLarge atomic.Bool   // it has tried, and the memory was not enough
 
+	idle     atomic.Int32 // calls of Streams.Sweep since the last use
+	building atomic.Int32 // calls of finish that are under way
+
 	alone    sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
 	refused  refusal
 	replaces *memory.Account // if set, this build counts only what it needs beyond that account
@@ -98,7 +101,8 @@ func (s *Stream) close() {
 	}
 }
 
-// Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, or a wrong clock was set back.
+// Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, a wrong clock was set back,
+// or nobody has used this one for long.
 func (s *Stream) Stale() bool {
 	if s.doubted.Load() != 0 {
 		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {

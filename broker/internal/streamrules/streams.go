@@ -3,6 +3,7 @@ package streamrules
 import (
 	"maps"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
 )
@@ -16,7 +17,7 @@ type Streams struct {
 	stale []*Stream          // replaced, and not closed yet
 }
 
-// Of lends the Stream of a log until it is Stale. It reads nothing.
+// Of lends the Stream of a log until it is Stale. It reads nothing, and counts as a use.
 func (all *Streams) Of(log Store) *Stream {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -29,6 +30,7 @@ func (all *Streams) Of(log Store) *Stream {
 	case s.Stale():
 		all.stale = append(all.stale, s)
 	default:
+		s.idle.Store(0)
 		return s
 	}
 	s = open(log, all.Memory, End)
@@ -36,8 +38,26 @@ func (all *Streams) Of(log Store) *Stream {
 	return s
 }
 
-// Sweep closes the stale streams, and returns the others by their ids.
-func (all *Streams) Sweep() map[uint64]*Stream { return all.closeIf((*Stream).Stale) }
+// Sweep closes the stale and the unused streams, and returns the others by their ids.
+func (all *Streams) Sweep() map[uint64]*Stream {
+	return all.closeIf(func(s *Stream) bool { return s.Stale() || s.unused() })
+}
+
+// idleSweeps is how many sweeps an index survives without a use. It is long, because the next user may have to wait
+// until the whole stream is read again.
+const idleSweeps = int32(time.Hour / TendEvery)
+
+// unused counts a sweep, and reports whether the Stream has had no user for idleSweeps. It waits for no read.
+func (s *Stream) unused() bool {
+	if !s.Mu.TryLock() {
+		return false
+	}
+	defer s.Mu.Unlock()
+	if len(s.Index.Cursors) > 0 || s.building.Load() > 0 {
+		s.idle.Store(0)
+	}
+	return s.idle.Add(1) > idleSweeps
+}
 
 // Close closes all streams.
 func (all *Streams) Close() { all.closeIf(func(*Stream) bool { return true }) }

@@ -187,7 +187,7 @@ func (s *Server) StreamsChanged() {
 	}
 }
 
-// tend looks after the streams each second. It releases those that are gone, and starts the consumers that work without being asked.
+// tend looks after the streams each second. It releases those that are stale, and starts the consumers that work without being asked.
 func (s *Server) tend() {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -198,7 +198,7 @@ func (s *Server) tend() {
 			return
 		}
 		s.mu.Lock()
-		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.log.Gone() })
+		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.held.Stale() })
 		s.mu.Unlock()
 		for _, st := range s.node.Catalog().Living() {
 			s.resume(st)

@@ -64,7 +64,8 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	s.mu.Lock()
 	known := s.streams[st.ID]
 	s.mu.Unlock()
-	if known != nil && !known.held.Stale() && !(known.followed.Load() && known.log.Leads()) {
+	// The call of Rules keeps the index from being closed as unused.
+	if known != nil && !known.held.Stale() && known.log.Rules() == known.held && !(known.followed.Load() && known.log.Leads()) {
 		return known, nil
 	}
 	log, err := s.node.Log(st.ID, 0)
