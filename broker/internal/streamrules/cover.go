@@ -126,7 +126,7 @@ func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
 		enough := false
 		err := s.LookFrom(from, func(x *subjectindex.Index) {
-			if enough = x.From == 0 || len(filters) == 1 && x.ByName[filters[0]] != 0; !enough {
+			if enough = x.From == 0; !enough {
 				_, enough = x.Newest(subjectindex.NewSelection(filters...))
 			}
 			if enough && f != nil { // under the same lock, because the record can go at any time

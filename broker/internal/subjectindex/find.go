@@ -83,6 +83,11 @@ func (x *Index) Each(want *Selection, visit func(*Subject)) {
 
 // Newest returns the newest record that the selection wants.
 func (x *Index) Newest(want *Selection) (offset uint64, found bool) {
+	if want != nil && len(want.filters) == 1 {
+		if id := x.ByName[want.filters[0]]; id != 0 || wire.ValidSubject(want.filters[0]) == nil {
+			return x.Names[id].Last, id != 0
+		}
+	}
 	x.Each(want, func(s *Subject) {
 		if !found || s.Last > offset {
 			offset, found = s.Last, true

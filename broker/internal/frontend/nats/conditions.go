@@ -22,12 +22,8 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 	var lost subjectindex.Loss
 	err = s.held.LookLast([]string{subject}, func(x *subjectindex.Index) {
 		end = x.Next
-		if id := x.ByName[subject]; id != 0 {
-			last = sequence(x.Names[id].Last)
-		} else if !protocol.Literal(subject) {
-			if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
-				last = sequence(offset)
-			}
+		if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
+			last = sequence(offset)
 		}
 		lost = x.LostIn(last, end)
 	})

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -361,10 +363,7 @@ func (c *conn) recheck() {
 		return
 	}
 	c.mu.Lock()
-	var subs []*subscription
-	for _, s := range c.subs {
-		subs = append(subs, s)
-	}
+	subs := slices.Collect(maps.Values(c.subs))
 	c.mu.Unlock()
 	for _, s := range subs {
 		if protocol.Private(s.filter) || protocol.ShortInbox(s.filter) {

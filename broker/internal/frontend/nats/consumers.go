@@ -42,7 +42,7 @@ var consumerFunctions = []function{
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
 	var err error
-	nodes := k.stream.replicas()
+	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
 	ok := k.inbox.Ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
 		k.forget()
@@ -210,9 +210,6 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 		return nil, err
 	}
 	s.mu.Lock()
-	if s.consumers == nil {
-		s.consumers = make(map[string]*consumer)
-	}
 	s.consumers[k.name] = k
 	s.mu.Unlock()
 	if k.config.DeliverTo != "" {
@@ -292,9 +289,7 @@ const mostConsumers = 10_000
 func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
-	s.mu.Lock()
-	has := len(s.names(s.log.Stream()))
-	s.mu.Unlock()
+	has := len(s.names())
 	if most := s.config().MaxConsumers; has >= mostConsumers || most > 0 && has >= most {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
@@ -518,8 +513,10 @@ func (k *consumer) remove() error {
 	return s.held.ConsumersChange(streamrules.End)
 }
 
-// names returns the consumers of a stream, in order. The caller holds mu.
-func (s *stream) names(*cluster.Stream) []string {
+// names returns the consumers of a stream, in order.
+func (s *stream) names() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().Names(), maps.Keys(s.consumers)))))
 }
 
@@ -544,9 +541,7 @@ func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page
 	if s, err = q.server.openStream(st); err != nil {
 		return nil, nil, place, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	names, place = jsapi.Paged(s.names(s.log.Stream()), r.Offset, limit)
+	names, place = jsapi.Paged(s.names(), r.Offset, limit)
 	return s, names, place, nil
 }
 

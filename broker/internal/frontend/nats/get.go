@@ -74,11 +74,7 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		to := x.Next
 		switch {
 		case r.Last != "":
-			if id := x.ByName[r.Last]; id != 0 {
-				offset, exists = x.Names[id].Last, true
-			} else {
-				offset, exists = x.Newest(subjectindex.NewSelection(r.Last))
-			}
+			offset, exists = x.Newest(subjectindex.NewSelection(r.Last))
 		case r.Next != "":
 			offset, exists = x.Find(from, subjectindex.NewSelection(r.Next))
 		case !r.Time.IsZero():

@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -63,7 +62,7 @@ func (c *conn) notSilent() {
 
 // reserveConsumer returns an error unless the client's quotas have room for a consumer; see engine.Caller.Reserve.
 func (c *conn) reserveConsumer(name string) (made func(), err error) {
-	ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
+	ctx, cancel := c.server.bounded()
 	defer cancel()
 	return c.acting().Reserve(ctx, auth.Consumers, name)
 }

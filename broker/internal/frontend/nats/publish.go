@@ -3,7 +3,6 @@ package nats
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -381,7 +380,7 @@ func (c *conn) publisher() (*client.Client, error) {
 	c.naming.Lock()
 	defer c.naming.Unlock()
 	if c.publishes == nil {
-		ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
+		ctx, cancel := c.server.bounded()
 		defer cancel()
 		p, err := c.server.publishers.Acquire(ctx, c.identity, inside.Requests)
 		if err != nil {

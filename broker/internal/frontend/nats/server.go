@@ -183,7 +183,9 @@ func (s *Server) StreamsChanged() {
 		if !one.log.Leads() {
 			one.followed.Store(true)
 		}
-		one.wakeAll() // they end if the stream is gone, or another node leads it
+		for _, k := range one.allRunning() {
+			k.wake() // it ends if the stream is gone, or another node leads it
+		}
 	}
 }
 
@@ -237,11 +239,7 @@ func (s *Server) forget(c *conn) {
 func (s *Server) all() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]*conn, 0, len(s.conns))
-	for c := range s.conns {
-		all = append(all, c)
-	}
-	return all
+	return slices.Collect(maps.Keys(s.conns))
 }
 
 // watch looks at the connections from time to time.
@@ -295,10 +293,7 @@ func (s *Server) Close(ctx context.Context) {
 	defer stop()
 	defer time.AfterFunc(lastWrites, s.hush).Stop()
 	for _, one := range streams {
-		one.mu.Lock()
-		consumers := slices.Collect(maps.Values(one.consumers))
-		one.mu.Unlock()
-		for _, k := range consumers {
+		for _, k := range one.allRunning() {
 			<-k.stopped
 		}
 	}

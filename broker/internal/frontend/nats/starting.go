@@ -107,9 +107,6 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.starting == nil {
-		s.starting = make(map[string][]func(*consumer, error))
-	}
 	if s.starting[name] = append(s.starting[name], f); len(s.starting[name]) > 1 {
 		return
 	}

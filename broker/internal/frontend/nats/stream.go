@@ -45,15 +45,6 @@ func (s *stream) config() *jsapi.StreamConfig {
 	return known.config
 }
 
-// wakeAll has all consumers look for something to do.
-func (s *stream) wakeAll() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, k := range s.consumers {
-		k.wake()
-	}
-}
-
 // startTime is how long a request waits for a new stream.
 const startTime = 5 * time.Second
 
@@ -81,7 +72,8 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if other := s.streams[st.ID]; other != nil && other != known {
 		return other, nil
 	}
-	now := &stream{server: s, log: log, held: log.Rules()}
+	now := &stream{server: s, log: log, held: log.Rules(), consumers: make(map[string]*consumer),
+		starting: make(map[string][]func(*consumer, error))}
 	now.mu, now.index = &now.held.Mu, now.held.Index
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
@@ -102,9 +94,7 @@ func (s *stream) offsetAt(t time.Time) (uint64, error) {
 	return min(max(offset, s.log.CommittedBefore(t)), later), err
 }
 
-// replicas returns the nodes of the stream.
-func (s *stream) replicas() *jsapi.Cluster { return s.server.replicasOf(s.log.Stream()) }
-
+// replicasOf returns the nodes of a stream.
 func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 	c := &jsapi.Cluster{Name: s.self.Cluster}
 	for _, r := range s.node.Replicas(st) {
@@ -155,9 +145,7 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	if r.Deleted && out.NumDeleted > mostDeleted {
 		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
 	}
-	s.mu.Lock()
-	out.Consumers = len(s.names(s.log.Stream()))
-	s.mu.Unlock()
+	out.Consumers = len(s.names())
 	if out.LastSeq = end; end == 0 {
 		return out, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -33,7 +34,7 @@ func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.Strea
 	if err != nil {
 		return nil, err
 	}
-	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: opened.replicas(), Time: time.Now().UTC()}, nil
+	return s.infoOf(st, state), nil
 }
 
 func (q *call) createStream() (any, error) {
@@ -86,7 +87,7 @@ func (q *call) createStream() (any, error) {
 	q.server.StreamsChanged()
 	if made { // this node may have no replica of it
 		q.server.node.Spread(ctx)
-		return jsapi.Created{StreamInfo: q.server.unopened(st, jsapi.StreamState{}), DidCreate: true}, nil
+		return jsapi.Created{StreamInfo: q.server.infoOf(st, jsapi.StreamState{}), DidCreate: true}, nil
 	}
 	info, err := q.overview(ctx, st)
 	return jsapi.Created{StreamInfo: info}, err
@@ -195,11 +196,7 @@ func (q *call) streamInfo() (any, error) {
 	if err != nil || r.Filter == "" {
 		return info, err
 	}
-	names := make([]string, 0, len(info.State.BySubject))
-	for name := range info.State.BySubject {
-		names = append(names, name)
-	}
-	slices.Sort(names)
+	names := slices.Sorted(maps.Keys(info.State.BySubject))
 	part, place := jsapi.Paged(names, r.Offset, subjectsPage)
 	if len(part) < len(names) {
 		some := make(map[string]uint64, len(part))
@@ -303,10 +300,10 @@ func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 	if p.HighWatermark > 0 {
 		state.FirstSeq = sequence(p.LogStart)
 	}
-	return q.server.unopened(st, state), nil
+	return q.server.infoOf(st, state), nil
 }
 
-// unopened describes a stream of which this node may have no replica.
-func (s *Server) unopened(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
+// infoOf describes a stream with a state. This node needs no replica of it.
+func (s *Server) infoOf(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
 	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
 }

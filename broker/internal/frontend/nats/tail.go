@@ -176,12 +176,7 @@ func (t *tails) close() {
 // run passes on records until stop is closed.
 func (t *tail) run(s *Server) {
 	defer t.reader.Close()
-	defer t.log.Follow(func() {
-		select {
-		case t.wake <- struct{}{}:
-		default:
-		}
-	})()
+	defer t.log.Follow(func() { signal(t.wake) })()
 	for {
 		_, end, _ := t.log.Bounds()
 		ahead := false

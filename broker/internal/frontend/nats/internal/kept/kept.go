@@ -7,6 +7,7 @@ package kept
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -87,12 +88,7 @@ func (cs Consumers) all() map[string]string {
 }
 
 // Names returns the names of the consumers, in no order.
-func (cs Consumers) Names() (names []string) {
-	for name := range cs.all() {
-		names = append(names, name)
-	}
-	return names
-}
+func (cs Consumers) Names() []string { return slices.Collect(maps.Keys(cs.all())) }
 
 // Unasked returns the consumers that have something to do although nobody asks them for records: they push, end by themselves, or are paused.
 func (cs Consumers) Unasked() (names []string) {
