@@ -6,8 +6,6 @@ import (
 
 var NATSAdvertised = natsAdvertised
 
-func (np *Port) Nats() *natsPort { return np.nats }
-
-func (p *natsPort) Server() *nats.Server { return p.server }
+func (np *Port) Server() *nats.Server { return np.server.Load() }
 
 func (np *Port) NATSNode() nats.Node { return natsNode{np} }

@@ -57,15 +57,15 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 
 // natsRoute serves a route that another node has dialled.
 func (np *Port) natsRoute(c net.Conn, theirs *peer.Claim) {
-	if p := np.natsReady.Load(); p != nil {
-		p.server.ServeRoute(c, theirs.Node)
+	if s := np.server.Load(); s != nil {
+		s.ServeRoute(c, theirs.Node)
 	}
 }
 
 // LinkLost is called when the link to the node at an address has broken. It does not block.
 func (np *Port) LinkLost(address string) {
-	if p := np.natsReady.Load(); p != nil {
-		p.done.Go(func() { p.server.Lost(address) })
+	if s := np.server.Load(); s != nil {
+		np.done.Go(func() { s.Lost(address) })
 	}
 }
 
@@ -89,8 +89,8 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 
 // natsClient serves a client of another node.
 func (np *Port) natsClient(c net.Conn, theirs *peer.Claim) {
-	if p := np.natsReady.Load(); p != nil && theirs.Client != nil {
-		p.server.ServeInside(c, *theirs.Client)
+	if s := np.server.Load(); s != nil && theirs.Client != nil {
+		s.ServeInside(c, *theirs.Client)
 	}
 }
 

@@ -27,15 +27,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// natsPort listens for programs that speak the protocol of NATS. It needs a port of its own: there, the server speaks first.
-type natsPort struct {
-	np       *Port
-	listener sys.Listener // nil: the node only serves clients of other nodes
-	external sys.Listener // for outside clients; nil if there is none
-	server   *nats.Server
-	done     env.Tasks
-}
-
 // Listen binds Config.NATSAddress, if there is one. A node for experiments goes on without it if the port is taken.
 func (np *Port) Listen() error {
 	address := np.Config().NATSAddress
@@ -57,24 +48,24 @@ func (np *Port) Listen() error {
 			return fmt.Errorf("for outside NATS clients: %w", err)
 		}
 	}
-	np.nats = &natsPort{np: np, listener: l, external: external}
-	np.nats.server = nats.New(natsNode{np}, natsName(np.Identity.Node), np.Log.Named("nats"))
+	np.listener, np.external = l, external
+	s := nats.New(natsNode{np}, natsName(np.Identity.Node), np.Log.Named("nats"))
 	if l != nil && np.Clustered {
-		np.nats.server.KeepRoutes(np.Identity.Node)
+		s.KeepRoutes(np.Identity.Node)
 	}
-	np.natsReady.Store(np.nats)
-	for _, l := range np.nats.listeners() {
-		np.nats.done.Go(func() { np.nats.run(l) })
+	np.server.Store(s)
+	for _, l := range np.listeners() {
+		np.done.Go(func() { np.run(l) })
 	}
 	return nil
 }
 
 // Addr returns where programs that speak the protocol of NATS are served, or nil.
 func (np *Port) Addr() net.Addr {
-	if np.nats == nil || np.nats.listener == nil {
+	if np.listener == nil {
 		return nil
 	}
-	return np.nats.listener.Addr()
+	return np.listener.Addr()
 }
 
 // monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
@@ -82,28 +73,27 @@ const monitorTime = 2 * time.Second
 
 // Monitor returns the page /jsz for a client, as JSON.
 func (np *Port) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
-	p := np.natsReady.Load()
-	if p == nil {
+	s := np.server.Load()
+	if s == nil {
 		return nil, errors.New("this node serves no NATS clients at present: it is starting, or nats.listen is not set")
 	}
 	ctx, cancel := context.WithTimeout(ctx, monitorTime)
 	defer cancel()
-	return p.server.Monitor(ctx, id)
+	return s.Monitor(ctx, id)
 }
 
 // StreamsChanged tells the listener that the streams of this node have changed.
 func (np *Port) StreamsChanged() {
-	if p := np.natsReady.Load(); p != nil {
-		np.Requests.Go(p.server.StreamsChanged)
+	if s := np.server.Load(); s != nil {
+		np.Requests.Go(s.StreamsChanged)
 	}
 }
 
-func (p *natsPort) listeners() []sys.Listener {
-	return slices.DeleteFunc([]sys.Listener{p.listener, p.external}, func(l sys.Listener) bool { return l == nil })
+func (np *Port) listeners() []sys.Listener {
+	return slices.DeleteFunc([]sys.Listener{np.listener, np.external}, func(l sys.Listener) bool { return l == nil })
 }
 
-func (p *natsPort) run(l sys.Listener) {
-	np := p.np
+func (np *Port) run(l sys.Listener) {
 	for {
 		c, err := l.AcceptTCP()
 		switch {
@@ -116,7 +106,7 @@ func (p *natsPort) run(l sys.Listener) {
 		}
 		np.port.Counts().Accepted.Add(1)
 		admitted := sys.FilesFor(c) && np.port.Admit(0)
-		if !admitted || !p.done.Go(func() { p.serve(c) }) {
+		if !admitted || !np.done.Go(func() { np.serve(c) }) {
 			if admitted {
 				np.Connections.Add(-1)
 			}
@@ -127,14 +117,13 @@ func (p *natsPort) run(l sys.Listener) {
 	}
 }
 
-func (p *natsPort) serve(c sys.Conn) {
-	np := p.np
+func (np *Port) serve(c sys.Conn) {
 	defer np.Connections.Add(-1)
 	if np.Certs == nil {
-		p.server.Serve(c, access.Anonymous(c.RemoteAddr()), nil)
+		np.server.Load().Serve(c, access.Anonymous(c.RemoteAddr()), nil)
 		return
 	}
-	p.server.Serve(c, access.Anonymous(c.RemoteAddr()), func() (net.Conn, auth.Identity, error) {
+	np.server.Load().Serve(c, access.Anonymous(c.RemoteAddr()), func() (net.Conn, auth.Identity, error) {
 		_ = c.SetDeadline(time.Now().Add(np.Config().HandshakeTimeout))
 		s, err := np.port.ShakeHands(c)
 		if err != nil {
@@ -144,30 +133,27 @@ func (p *natsPort) serve(c sys.Conn) {
 	})
 }
 
-// Stop ends what Listen began. Only the first call does.
+// Stop disconnects the clients after their last answers. It may be called again.
 func (np *Port) Stop(ctx context.Context) {
-	if np.nats != nil {
-		np.nats.stop(ctx)
+	if s := np.server.Load(); s != nil {
+		np.closeListeners()
+		s.Close(ctx)
+		np.done.End()
 	}
 }
 
-// Disconnect closes the listener and the connections of its clients, and tells them nothing. Stop must follow.
+// Disconnect closes the listeners and the connections of their clients, and tells them nothing. Stop must follow.
 func (np *Port) Disconnect() {
-	if p := np.nats; p != nil {
-		for _, l := range p.listeners() {
-			_ = l.Close()
-		}
-		p.server.Disconnect()
+	if s := np.server.Load(); s != nil {
+		np.closeListeners()
+		s.Disconnect()
 	}
 }
 
-// stop disconnects the clients after their last answers.
-func (p *natsPort) stop(ctx context.Context) {
-	for _, l := range p.listeners() {
+func (np *Port) closeListeners() {
+	for _, l := range np.listeners() {
 		_ = l.Close()
 	}
-	p.server.Close(ctx)
-	p.done.End()
 }
 
 // natsNode is the node as package nats sees it (nats.Node).
@@ -179,10 +165,10 @@ func (a natsNode) Announced() (cluster, inside, outside string) {
 	if !np.Clustered {
 		return "", "", ""
 	}
-	if l := np.nats.listener; l != nil {
+	if l := np.listener; l != nil {
 		inside = natsAdvertised(np.Config().NATSAdvertise, l.Addr().(*net.TCPAddr), np.Address)
 	}
-	if np.nats.external != nil {
+	if np.external != nil {
 		outside = np.Config().NATSExternalAdvertise
 	}
 	return "tidewire-" + np.Identity.ClusterHex[:8], inside, outside
@@ -274,14 +260,14 @@ func (a natsNode) WireError(err error) *wire.Error { return a.np.WireError(err) 
 
 // SetCutOff tells the clients of NATS that the node is cut off, or is not any more.
 func (np *Port) SetCutOff(is bool) {
-	if p := np.natsReady.Load(); p != nil {
-		p.server.SetCutOff(is)
+	if s := np.server.Load(); s != nil {
+		s.SetCutOff(is)
 	}
 }
 
 // ConsumerChanged tells the clients of NATS that an operator has moved or removed a consumer.
 func (np *Port) ConsumerChanged(stream uint64, name string) {
-	if p := np.natsReady.Load(); p != nil {
-		p.server.ConsumerChanged(stream, name)
+	if s := np.server.Load(); s != nil {
+		s.ConsumerChanged(stream, name)
 	}
 }

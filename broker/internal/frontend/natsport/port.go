@@ -8,12 +8,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
-// Port is the NATS front end of a node.
+// Port is the NATS front end of a node. It needs a port of its own, because the server speaks first.
 type Port struct {
 	*env.Env
 	guard    *access.Guard
@@ -23,8 +25,10 @@ type Port struct {
 	port     *port.Port
 	loopback *inside.Loopback
 
-	nats      *natsPort                // nil: clients of NATS are not served
-	natsReady atomic.Pointer[natsPort] // the same, for goroutines that run before it is set
+	listener sys.Listener                // nil: the node only serves clients of other nodes
+	external sys.Listener                // for outside clients; nil if there is none
+	server   atomic.Pointer[nats.Server] // nil before Listen
+	done     env.Tasks
 }
 
 // New returns the Port of a node. It starts nothing.
