@@ -24,6 +24,9 @@ func (l natsLog) ConsumerStore() external.ConsumerStore { return consume.Of(l.p)
 
 // CountConsumers returns how many consumers NATS clients have stored in a stream.
 func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {
+	if p, err := a.np.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
+		return len(consume.Of(p).Notes()), nil
+	}
 	return consume.CountOfDoor(ctx, a.np.replicas, st)
 }
 
