@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
@@ -156,14 +158,20 @@ func (c *call) answers(answer any, changed bool) error {
 	return c.transit.Take(size)
 }
 
-// streams counts an answer of a stream. A large one waits for room: many readers may get the same record at once.
+// streams counts an answer of a stream. One that is large or has records waits for room in the client's share: many
+// readers may get the same record at once, or stop receiving.
 func (c *call) streams(ctx context.Context, answer any) error {
-	if c.answers(answer, false) == nil {
+	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
+	if read, _ := answer.(*logv1.ConsumeStreamResponse); size <= smallAnswer && len(read.GetRecords()) == 0 {
+		c.transit.Add(size)
+		return nil
+	}
+	if c.transit.TakeShare(size) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, calls.Deadline)
 	defer cancel()
-	return c.transit.Await(ctx, int64(prefixBytes+proto.Size(answer.(proto.Message))))
+	return c.transit.AwaitShare(ctx, size)
 }
 
 // HandleRPC implements stats.Handler. Only here does gRPC tell the size of a message after compression.

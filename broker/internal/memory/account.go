@@ -14,6 +14,7 @@ import (
 //   - up to freeBytes it is never refused. The limit of connections bounds the sum.
 //   - up to a 64th of the budget it is refused if the budget is used up.
 //   - beyond that it is refused if three quarters are used. So a greedy client leaves room for the others.
+//     If the account has an owner, these are three quarters of what the other clients leave.
 //
 // A client can have many accounts, so their sum is limited too; see For.
 type Account struct {
@@ -58,12 +59,10 @@ func (a *Account) Take(bytes int64) error { return a.change(bytes, needed) }
 // TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of the budget.
 func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) == nil }
 
-// Await is Take, but waits for room until ctx ends. Error: *FullError.
-func (a *Account) Await(ctx context.Context, bytes int64) error { return a.await(ctx, bytes, needed) }
-
-func (a *Account) await(ctx context.Context, bytes int64, n need) error {
+// AwaitShare is TakeShare, but waits for room until ctx ends. Error: *FullError.
+func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
 	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
-		err := a.change(bytes, n)
+		err := a.TakeShare(bytes)
 		if err == nil {
 			return nil
 		}
@@ -118,6 +117,9 @@ func (a *Account) change(bytes int64, n need) error {
 }
 
 func (a *Account) changeLocked(bytes int64, n need) (err error) {
+	if n == needed && a.owner != "" && a.held+bytes > a.budget.limit/64 {
+		n = shared
+	}
 	switch b := a.budget; {
 	case a.closed, bytes == 0:
 		return nil

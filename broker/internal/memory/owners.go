@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"context"
 	"sync"
 )
 
@@ -54,11 +53,6 @@ func (a *Account) For(name string) *Account {
 // TakeShare is Take for what a client can have thousands of, such as readers. The owner, also an anonymous one, may
 // hold only three times what it leaves free. So it still has room for its other requests.
 func (a *Account) TakeShare(bytes int64) error { return a.change(bytes, shared) }
-
-// AwaitShare is TakeShare, but waits for room until ctx ends.
-func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
-	return a.await(ctx, bytes, shared)
-}
 
 // HasRoom reports whether both the budget and the owner's share of it have room, whatever the size of the account.
 func (a *Account) HasRoom() bool {

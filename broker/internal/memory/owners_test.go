@@ -37,6 +37,19 @@ func TestNoClientTakesAll(t *testing.T) {
 	}
 }
 
+func TestLargeRequestBesideAGreedyClient(t *testing.T) {
+	b := &Budget{limit: 64 << 20}
+	for _, c := range []struct {
+		client string
+		mib    int64
+		fits   bool
+	}{{"greedy", 48, true}, {"greedy", 2, false}, {"", 2, false}, {"other", 13, false}, {"other", 12, true}} {
+		if err := b.Open().For(c.client).Take(c.mib << 20); (err == nil) != c.fits {
+			t.Errorf("%d MiB for %q: %v", c.mib, c.client, err)
+		}
+	}
+}
+
 func TestRequestThatNeverFits(t *testing.T) {
 	b := &Budget{limit: 64 << 20}
 	if err := b.Open().TakeForRequest(49 << 20); !errors.Is(err, &wire.Error{Code: wire.CodeTooLarge}) {
