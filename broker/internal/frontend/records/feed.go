@@ -99,6 +99,12 @@ func (f *feed) add(r *logv1.ConsumeStreamResponse) {
 	signal(f.wake)
 }
 
+// deleted adds the notice that a stream was deleted.
+func (f *feed) deleted(stream string) {
+	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream,
+		Message: "stream " + stream + " was deleted: its records after the last position are missing, if it had any"})})
+}
+
 // report adds a response with positions. It replaces the one before if that is still the last, so they do not pile up for a slow client.
 func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 	f.mu.Lock()

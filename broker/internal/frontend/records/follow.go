@@ -222,6 +222,9 @@ func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string
 		out.all = reporting(sub, interval, f)
 	}
 	out.again = func(unsent client.Position) (*inOrder, error) {
+		away, back := context.WithCancel(ctx)
+		defer back()
+		go f.ahead.streams.watch(away)
 		if !f.await(ctx, true) {
 			return nil, context.Cause(ctx)
 		}

@@ -3,14 +3,12 @@ package records
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // shortestReport is the shortest interval at which a client can ask for positions.
@@ -53,8 +51,7 @@ func tellDeleted(state *cluster.State, positions []*logv1.Position, f *feed) (ke
 		purged := st == nil && p.StreamId > 0 && p.StreamId < state.NextStream // this node may not know a newer stream yet
 		if (purged || st != nil && st.Deleted != 0) && !told[p.StreamId] {
 			told[p.StreamId] = true
-			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream,
-				Message: fmt.Sprintf("stream %s was deleted: its records after the last position are missing, if it had any", p.Stream)})})
+			f.deleted(p.Stream)
 		}
 		if !purged {
 			kept = append(kept, p)

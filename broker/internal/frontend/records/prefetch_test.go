@@ -96,6 +96,19 @@ func TestStalledReaderGetsNoExpiredRecord(t *testing.T) {
 	}
 }
 
+func TestStalledReaderLearnsOfDeletionsMeanwhile(t *testing.T) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.SlowConsumerTimeout = time.Second })
+	c := LogClient(t, n)
+	ProduceTo(t, c, "a", "1")
+	ProduceTo(t, c, "a", "2")
+	s := ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "*", Start: FromFirst(), Credit: 1})
+	Next(t, s, 1)
+	Expect(t, n, Figures{"tidewire_subscriptions": 0})
+	ProduceTo(t, c, "b", "")
+	deleteStream(t, n, "b")
+	wantProblem(t, s, "UNKNOWN_STREAM")
+}
+
 func connect(t *testing.T, n *node.Node) *client.Client {
 	c, err := client.Connect(t.Context(), n.Addr().String())
 	if err != nil {

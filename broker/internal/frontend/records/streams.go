@@ -1,12 +1,15 @@
 package records
 
 import (
+	"context"
 	"maps"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
+	"weak"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
@@ -22,13 +25,14 @@ type streams struct {
 	filter string
 	feed   *feed
 
-	mu    sync.Mutex        // guards the fields below
-	names map[uint64]string // of those that lived at the last look
-	next  uint64            // streams from this id on are newer than that look
+	mu     sync.Mutex                  // guards the fields below
+	living map[uint64]*cluster.Stream  // at the last look
+	next   uint64                      // streams from this id on are newer than that look
+	looked weak.Pointer[cluster.State] // an idle reader must not keep an old catalog alive
 }
 
 func newStreams(node Node, filter string, f *feed) *streams {
-	s := &streams{node: node, filter: filter, feed: f, names: make(map[uint64]string), next: math.MaxUint64}
+	s := &streams{node: node, filter: filter, feed: f, living: make(map[uint64]*cluster.Stream), next: math.MaxUint64}
 	s.look()
 	return s
 }
@@ -38,21 +42,32 @@ func (s *streams) look() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.node.State()
+	if now == s.looked.Value() {
+		return
+	}
+	for id, st := range s.living {
+		if wasDeleted(now, st) {
+			s.feed.deleted(st.Name)
+			delete(s.living, id)
+		}
+	}
 	for id, st := range now.Streams {
-		if (st.Deleted == 0 || id >= s.next) && env.Overlaps(st, s.filter) {
-			s.names[id] = st.Name
+		switch {
+		case !env.Overlaps(st, s.filter):
+		case st.Deleted == 0:
+			s.living[id] = st
+		case id >= s.next:
+			s.feed.deleted(st.Name)
 		}
 	}
-	s.next = now.NextStream
-	for id, name := range s.names {
-		if isDeleted(now.Streams[id]) {
-			tellDeleted(now, []*logv1.Position{{Stream: name, StreamId: id}}, s.feed)
-			delete(s.names, id)
-		}
-	}
+	s.next, s.looked = now.NextStream, weak.Make(now)
 }
 
-func isDeleted(st *cluster.Stream) bool { return st == nil || st.Deleted != 0 }
+// wasDeleted is also true if a restored stream has got the same id.
+func wasDeleted(now *cluster.State, before *cluster.Stream) bool {
+	st := now.Streams[before.ID]
+	return st == nil || st.Deleted != 0 || st.Created != before.Created
+}
 
 // told notes a problem that the client gets from a node, so that look does not repeat it. Only its text names the stream.
 func (s *streams) told(p *logv1.Problem) {
@@ -60,9 +75,21 @@ func (s *streams) told(p *logv1.Problem) {
 	defer s.mu.Unlock()
 	if p.Reason == wire.CodeUnknownStream.String() {
 		now := s.node.State()
-		maps.DeleteFunc(s.names, func(id uint64, name string) bool { // a new stream may have the name by now
-			return isDeleted(now.Streams[id]) && strings.Contains(p.Message, strconv.Quote(name))
+		maps.DeleteFunc(s.living, func(_ uint64, st *cluster.Stream) bool { // a new stream may have the name by now
+			return wasDeleted(now, st) && strings.Contains(p.Message, strconv.Quote(st.Name))
 		})
+	}
+}
+
+// watch looks at each turn until ctx ends. The catalog forgets a stream that is created and purged between two looks.
+func (s *streams) watch(ctx context.Context) {
+	for {
+		select {
+		case <-time.After(turn):
+			s.look()
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
