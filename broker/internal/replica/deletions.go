@@ -9,7 +9,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/internal/atleader"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -95,32 +94,6 @@ func (p *Partition) expectDeletions(ctx context.Context) bool {
 	}
 	_ = p.askDeletions(ctx)
 	return false
-}
-
-// returned reports whether this replica was stopped or partitioned, and has yet to ask for the deletions that it has
-// missed. While it is cut off, it cannot ask, and serves the records that it has.
-func (p *Partition) returned() bool {
-	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
-}
-
-// learnMissedDeletions makes the first readers of a replica that has returned wait for the leader's deletions. Like
-// AwaitFollowers, it gives up after peer.StatusTime.
-func (p *Partition) learnMissedDeletions() {
-	if !p.returned() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(p.replicas.Ctx, peer.StatusTime)
-	defer cancel()
-	away := p.Erasures.away.Load()
-	err := atleader.Retry(ctx, func() (again bool, err error) {
-		if err = raft.ErrNotLeader; p.follows() {
-			err = p.askDeletions(ctx)
-		}
-		return atleader.Unanswered(err) && p.returned(), err
-	})
-	if !atleader.NotTaken(err) { // a leader that is too slow or too old must not delay every read
-		p.Erasures.away.CompareAndSwap(away, 0)
-	}
 }
 
 // askDeletions applies the leader's deletions to this replica. It also logs its error.

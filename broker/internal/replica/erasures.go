@@ -84,6 +84,7 @@ type Erasures struct {
 	away       atomic.Uint64 // rises while the replica can miss deletions; see returned
 
 	mu       sync.Mutex
+	missed   <-chan struct{} // see askMissedDeletions
 	state    erase.State
 	hidden   []erase.Erasure                 // state.Hidden, early and earlyRemoved
 	early    []erase.Erasure                 // committed, but not applied here (deletions.go)

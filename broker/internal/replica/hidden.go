@@ -23,9 +23,8 @@ type view struct {
 	erased   *erase.Matcher  // nil: no erasure is unfinished
 }
 
-// viewFrom returns the present view of the records from an offset on. It may wait for the leader.
+// viewFrom returns the present view of the records from an offset on. Call learnMissedDeletions first.
 func (p *Partition) viewFrom(offset uint64) view {
-	p.learnMissedDeletions()
 	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest != nil}
 	if offset < p.Erasures.end.Load() {
 		v.erased = p.Erasures.matcher()

@@ -56,6 +56,7 @@ var KeySeed = maphash.MakeSeed()
 
 // History is latest.Keeper.GetPage.
 func (p *Partition) History(key []byte, subject string, count int, below uint64, maxBytes int) (runs []*wire.Run, next uint64, err error) {
+	p.learnMissedDeletions()
 	v := p.viewFrom(0)
 	stored, older, err := p.Latest.GetPage(key, subject, count, storage.Offset(below), maxBytes)
 	for i := 0; i < len(stored) && err == nil; i++ {
@@ -77,6 +78,7 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 
 // Newest is latest.Keeper.List.
 func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
+	p.learnMissedDeletions()
 	limit, err := p.beforeLoss(max(from, p.Start()), math.MaxUint64)
 	if err != nil {
 		return nil, from, p.High(), err

@@ -91,6 +91,9 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 		}
 	}
 	if !r.hidden {
+		if r.part.learnMissedDeletions() && from < r.part.Start() && !r.part.Tiered() { // the log has them for a while
+			return Chunk{}, r.part.ReadError(from, storage.ErrOutOfRange)
+		}
 		v = r.part.viewFrom(from) // before the read, because an erasure may end during it
 	}
 	entries, err := r.read(storage.Offset(limit), maxBytes)
@@ -178,6 +181,7 @@ func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
 	if _, lost := p.beforeLoss(offset, offset+1); lost != nil {
 		return lost
 	}
+	p.learnMissedDeletions()
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
 		v := p.viewFrom(offset)
 		err := p.Raft.Log().EntryAt(storage.Offset(offset), func(e storage.Entry) error {

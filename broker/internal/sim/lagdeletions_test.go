@@ -6,10 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/grpc"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -95,6 +97,30 @@ func TestNATSDeleteAtAFollowerThatLags(t *testing.T) {
 			w.t.Errorf("got %d records, want only that at offset 1", len(got))
 		}
 	})
+}
+
+func TestFollowerThatReturnsServesNothingBelowTheStart(t *testing.T) {
+	w, leader, follower := newZones(t)
+	c := w.connect()
+	for range 2 {
+		must(c.Publish(w.ctx, sized(10)))
+	}
+	w.await("replicate", patience, w.settled)
+	p := follower.replicaOfA()
+	follower.isolate()
+	w.until("partition", p.CutOff)
+	must(c.Publish(w.ctx, sized(800<<10)))
+	stream := must(w.connectNATS(leader.ip.String()+natsPort).Stream(w.ctx, "a"))
+	w.ok(stream.Purge(w.ctx, jetstream.WithPurgeSequence(2)), "purge")
+	w.until("purge", func() bool { return leader.replicaOfA().Start() == 1 })
+	w.net.Heal()
+	w.narrowTo(follower, 8<<10)
+	w.until("return", func() bool { return !p.CutOff() })
+	r := p.Reader(0)
+	defer r.Close()
+	if _, err := r.Next(1, 1<<10); !strings.Contains(fmt.Sprint(err), "begins at offset 1") {
+		t.Errorf("the first read of a purged record returns %v", err)
+	}
 }
 
 // The follower lacks the records that have replaced the first value. That value must not survive the erasure there.

@@ -1,0 +1,61 @@
+package replica
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// returned reports whether this replica was stopped or partitioned, and has yet to ask for the deletions that it has
+// missed. While it is cut off, it serves the records that it has.
+func (p *Partition) returned() bool {
+	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
+}
+
+// learnMissedDeletions makes the first readers of a replica that has returned wait for the leader's deletions, and
+// reports whether it has waited. Like AwaitFollowers, it gives up after peer.StatusTime.
+func (p *Partition) learnMissedDeletions() bool {
+	if !p.returned() {
+		return false
+	}
+	done := p.askMissedDeletions()
+	for _, placed := range p.Stream().Partitions { // a reader that takes them in turn must not wait for each
+		if other := p.replicas.Partitions.Group(placed.Group); other != nil && other.returned() {
+			other.askMissedDeletions()
+		}
+	}
+	<-done
+	return true
+}
+
+// askMissedDeletions asks the leader in the background, unless that is running. The channel closes with the answer, or
+// after peer.StatusTime: a new log start may have to wait for the object store.
+func (p *Partition) askMissedDeletions() <-chan struct{} {
+	e := &p.Erasures
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.missed != nil {
+		return e.missed
+	}
+	ctx, cancel := context.WithTimeout(p.replicas.Ctx, peer.StatusTime)
+	away := e.away.Load()
+	e.missed = ctx.Done()
+	p.replicas.Requests.Go(func() {
+		defer cancel()
+		err := atleader.Retry(ctx, func() (again bool, err error) {
+			if err = raft.ErrNotLeader; p.follows() {
+				err = p.askDeletions(ctx)
+			}
+			return atleader.Unanswered(err) && p.returned(), err
+		})
+		if !atleader.NotTaken(err) { // a leader that is too slow or too old must not delay every read
+			e.away.CompareAndSwap(away, 0)
+		}
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.missed = nil
+	})
+	return e.missed
+}
