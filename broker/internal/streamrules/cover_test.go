@@ -301,6 +301,10 @@ func TestBuildWithoutMemory(t *testing.T) {
 	l.subjects = append(l.subjects, "b.1", "b.2")
 	check(t, s.LookFrom(End, nil))
 	check(t, s.Cover(500))
+	l.waited += tooLargePause
+	if _, err := s.Estimate(); err != nil || !s.Due() {
+		t.Errorf("Tend does not try again: %v", err)
+	}
 }
 
 // An index that fits alone is built, although it does not fit beside the old one or other builds.

@@ -2,6 +2,7 @@ package streamrules
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -36,7 +37,7 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	switch {
 	case local && unread <= quickRecords && float64(unread)*average <= quickBytes, !s.dense(r, m.start):
 		return nil, nil
-	case local && !s.tooLarge.Load():
+	case local && s.mayFit():
 		s.wanted.Store(true)
 	}
 	s.Mu.Lock()
@@ -52,6 +53,15 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	}
 	bytes := uint64(float64(count) * average)
 	return &Estimate{First: first, End: m.end, Records: count, Bytes: bytes, InStore: s.log.InStore(first)}, nil
+}
+
+// tooLargePause is how long Tend does not try again to index a stream that did not fit.
+const tooLargePause = 10 * time.Minute
+
+func (s *Stream) mayFit() bool {
+	now, _ := s.log.Now()
+	failed := s.tooLarge.Load()
+	return failed == 0 || now.Sub(time.UnixMilli(failed)).Abs() >= tooLargePause
 }
 
 // dense reports whether the stream holds a record at each offset after its oldest one. start is that of the log.

@@ -118,8 +118,9 @@ func (s *Stream) needsTending() bool {
 // Tend publishes markers, stores what the rules have dropped, and frees the disk. It goes on while records expire within TendEvery. Only one
 // goroutine at a time may call it.
 func (s *Stream) Tend(ctx context.Context, publish Publish) error {
-	if s.wanted.Swap(false) && !s.tooLarge.Load() {
-		s.tooLarge.Store(isFull(s.coverBeside(0))) // after another error, the next Estimate asks again
+	if s.wanted.Swap(false) && s.mayFit() && isFull(s.coverBeside(0)) { // after another error, the next Estimate asks again
+		now, _ := s.log.Now()
+		s.tooLarge.Store(now.UnixMilli())
 	}
 	for needed := s.needsTending(); needed && s.log.Leads(); {
 		r := s.Rules()

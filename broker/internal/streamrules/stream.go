@@ -32,7 +32,7 @@ type Stream struct {
 
 	from     atomic.Uint64 // Index.From; it only falls
 	wanted   atomic.Bool   // Tend has to index the whole stream
-	tooLarge atomic.Bool   // it has tried, and the memory was not enough
+	tooLarge atomic.Int64  // when it last tried and the memory was not enough, in Unix ms
 
 	idle     atomic.Int32 // calls of Streams.Sweep since the last use
 	building atomic.Int32 // calls of finish that are under way
