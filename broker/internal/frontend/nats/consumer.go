@@ -43,6 +43,7 @@ type consumer struct {
 	erasures   uint64            // Log.Erasures when ahead was read
 	lost       subjectindex.Loss // the last records that the reader found lost
 	retry      time.Time         // it delivers nothing before; zero: it does not wait
+	covering   bool              // it delivers nothing until another goroutine has indexed its backlog
 	waiting    []*pull
 	push       push
 	used       time.Time // when somebody last used it
@@ -191,7 +192,10 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
-		k.backOff(k.stream.held.LookFrom(k.needs(k.config), nil))
+		if from := k.needs(k.config); k.cover(from) {
+			k.backOff(k.stream.held.LookFrom(from, nil))
+			now = time.Now()
+		}
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until
@@ -266,7 +270,7 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 // next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if too many are not
 // acknowledged, or if the consumer has to wait.
 func (k *consumer) next(now time.Time) (r *record, m message) {
-	for k.retry.IsZero() && len(k.advisories) < mostAdvisories {
+	for k.retry.IsZero() && !k.covering && len(k.advisories) < mostAdvisories {
 		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
 		if !ok {
 			break
@@ -283,7 +287,7 @@ func (k *consumer) next(now time.Time) (r *record, m message) {
 			k.backOff(err)
 		case r == nil:
 			k.ledger.Pass(o.Offset, lost)
-			k.backOff(k.stream.held.Cover(o.Offset)) // a backlog that was counted by its offsets may have more gaps
+			k.cover(o.Offset) // a backlog that was counted by its offsets may have more gaps
 		default:
 			m = k.offer(r, o)
 			at := k.pace.Earliest(k.config, r.offset, k.storedAt(r), m.size())

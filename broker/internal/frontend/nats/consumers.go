@@ -40,8 +40,11 @@ var consumerFunctions = []function{
 
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
+	err := k.coverFor(k.shown.Load().Config)
+	if err != nil {
+		return nil, err
+	}
 	var info *jsapi.ConsumerInfo
-	var err error
 	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
 	ok := k.inbox.Ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
@@ -369,8 +372,10 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 		return err
 	}
 	return k.change(func() error {
-		if err := k.stream.held.Cover(k.needs(next.Config)); err != nil {
-			return err
+		if !slices.Equal(k.config.AllFilters(), next.Config.AllFilters()) {
+			if err := k.stream.held.Cover(k.needs(next.Config)); err != nil { // the stream may have changed since prepare
+				return err
+			}
 		}
 		defer k.stream.kept().Claim(k.name)()
 		if keep && k.id.Load() == 0 && k.stream.kept().State(k.name) != nil { // it was only in memory, and another door has its name

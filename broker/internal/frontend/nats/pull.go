@@ -120,7 +120,8 @@ func (k *consumer) pullAll(now time.Time) {
 			continue
 		}
 		r, m := k.next(now)
-		if drained = r == nil; drained {
+		if r == nil {
+			drained = !k.covering
 			break
 		}
 		m.subject, m.only = p.reply, p.only

@@ -50,6 +50,33 @@ func (k *consumer) needs(c *jsapi.ConsumerConfig) uint64 {
 	return k.stream.held.Needs(k.ledger.Oldest(), c.AllFilters())
 }
 
+// cover extends the index to an offset, and reports whether that is done. A long read goes on in the background, while
+// the consumer still takes acks, sends heartbeats and ends requests. Only the consumer's goroutine calls it.
+func (k *consumer) cover(from uint64) bool {
+	held := k.stream.held
+	switch {
+	case k.covering:
+	case held.Near(from):
+		err := held.Cover(from)
+		k.backOff(err)
+		return err == nil
+	default:
+		k.covering = true
+		k.stream.server.done.Go(func() {
+			err := held.Cover(from)
+			k.inbox.Do(func() { k.covering = false; k.backOff(err) })
+		})
+	}
+	return false
+}
+
+// coverFor extends the index to what the consumer needs with these settings. Only the caller waits for that.
+func (k *consumer) coverFor(c *jsapi.ConsumerConfig) error {
+	from := uint64(streamrules.End) // if the consumer has ended
+	k.inbox.Ask(func() { from = k.needs(c) })
+	return k.stream.held.Cover(from)
+}
+
 // lookAtStart calls f with the index in which a consumer starts. The last record that coverStart has found for a new
 // one may be gone by now.
 func (s *stream) lookAtStart(c *jsapi.ConsumerConfig, isNew bool, from uint64, f func(*subjectindex.Index)) error {
@@ -69,7 +96,9 @@ func (k *consumer) coverReset(to uint64) error {
 
 // prepare reads what a request needs that creates or updates a consumer.
 func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
-	if _, err := s.consumer(c.Name); err != jsapi.ErrNoConsumer {
+	if k, err := s.consumer(c.Name); err == nil {
+		return k.coverFor(c)
+	} else if err != jsapi.ErrNoConsumer {
 		return err
 	}
 	from, err := s.coverStart(c, position)
