@@ -6,9 +6,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// lineageNote names the note with Stream.restore_lineage.
-const lineageNote = "restore.lineage"
-
 // originNote names the note that overrides the origin with which a mirror was created.
 const originNote = "mirror.origin"
 

@@ -47,7 +47,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
 	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
 	if st.Restoring {
-		p.RestoreLineage = st.Notes[lineageNote]
+		p.RestoreLineage = st.Notes[streamrules.LineageNote]
 	}
 	if rules := streamrules.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
@@ -197,7 +197,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 			notes[cluster.KafkaPolicyNote] = "compact,delete"
 		}
 		if in.RestoreLineage != "" {
-			notes[lineageNote] = in.RestoreLineage
+			notes[streamrules.LineageNote] = in.RestoreLineage
 		}
 		maps.Copy(notes, spec.Notes)
 		spec.Notes = notes

@@ -5,36 +5,25 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // noteGaps tells the catalog of the offsets between the end of p, the runs and end that a recovery of the source has
 // skipped. Otherwise retention would count them as records. Offsets below start are about to be deleted.
-// With the first gap of any kind, it sets streamrules.GapsNote.
 func (en *Engine) noteGaps(ctx context.Context, p *replica.Partition, runs []wire.Run, start, end uint64) error {
-	at, gaps := max(p.High(), start), false
+	at := max(p.High(), start)
 	for _, run := range runs {
 		if err := en.Catalog.NoteCopiedGap(ctx, p.Group, at, run.Base); err != nil {
 			return err
 		}
-		gaps = gaps || run.Base > at
 		for rest := run.Batches; len(rest) > 0; {
 			b, err := wire.ParseBatch(rest)
 			if err != nil {
 				return err
 			}
 			rest, run.Base = rest[len(b.Bytes):], run.Base+uint64(b.Span)
-			gaps = gaps || b.Count < b.Span
 		}
 		at = max(at, run.Base)
-	}
-	if st := en.LatestOf(p); (gaps || end > at) && len(st.Partitions) == 1 && st.Notes[streamrules.GapsNote] == "" {
-		note := cluster.StreamUpdate{Notes: cluster.Notes{streamrules.GapsNote: "copied"}}
-		if _, err := en.Catalog.UpdateStream(ctx, st.Name, note); err != nil {
-			return err
-		}
 	}
 	return en.Catalog.NoteCopiedGap(ctx, p.Group, at, end)
 }

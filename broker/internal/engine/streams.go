@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -168,6 +170,11 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		}
 		if err := en.jobs.BeforeUpdate(ctx, old, &update, check); err != nil {
 			return nil, err
+		}
+		if update.Restored && old.Restoring && had == 1 && len(old.Notes)+len(update.Notes) < cluster.MaxNotes {
+			notes := cluster.Notes{streamrules.GapsNote: "copied"}
+			maps.Copy(notes, update.Notes)
+			update.Notes = notes
 		}
 		if update.Replicas != nil {
 			if err := en.placer.MayShrink(ctx, old); err != nil {

@@ -11,8 +11,11 @@ import (
 // Note is the name of the note of a stream with the settings that a NATS client has given, in the JSON of JetStream.
 const Note = "nats"
 
-// GapsNote is the name of the note of a stream in which a mirror or a restore has left offsets without a record.
+// GapsNote is the name of the note of a stream that was a mirror or was restored, and so can have the gaps of its source.
 const GapsNote = "gaps"
+
+// LineageNote is the name of the note with Stream.restore_lineage of the admin API. It stays after the restore.
+const LineageNote = "restore.lineage"
 
 // The policies that remove a record when consumers have finished it.
 const (

@@ -124,5 +124,6 @@ func (l Log) InStore(offset uint64) bool { return l.p.InStore(offset) }
 
 func (l Log) HasGaps() bool {
 	st := l.p.Stream()
-	return l.p.Erasures.Removals() != 0 || l.p.Hides() || st.Restoring || st.Notes[streamrules.GapsNote] != ""
+	copied := st.Restoring || st.Notes[streamrules.GapsNote] != "" || st.Notes[streamrules.LineageNote] != ""
+	return copied || l.p.Erasures.Removals() != 0 || l.p.Hides()
 }

@@ -4,8 +4,10 @@ package natsport_test
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -13,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/objects/s3test"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -111,6 +114,61 @@ func TestNATSFirstDeliveryAfterElection(t *testing.T) {
 	gets("other", 1)
 }
 
+// While the leader reads the backlog of a running consumer, pulls expire and other consumers can be created.
+func TestNATSServesWhileItReadsBacklog(t *testing.T) {
+	for _, change := range []string{"subjects", "filter"} {
+		t.Run(change, func(t *testing.T) {
+			t.Parallel()
+			store := s3test.New(t)
+			n := StartNode(t, t.TempDir(), ServeNATS, Tiers(store.URL))
+			st := TieredStream(t, n)
+			PublishMany(t, n, 0, 20_000)
+			AwaitMoved(t, []*node.Node{n}, st)
+			const create, next = "$JS.API.CONSUMER.CREATE.orders.", "$JS.API.CONSUMER.MSG.NEXT.orders.c"
+			const config = `{"config":{"durable_name":"c","ack_policy":"none","filter_subjects":["orders",%q]}}`
+			send := func(h holder, subject, body string) {
+				h.Say(fmt.Sprintf("PUB %s %s %d\r\n%s\r\n", subject, h.Inbox, len(body), body))
+			}
+			h, waiter := holderAt(t, n), holderAt(t, n)
+			h.do(create+"c", fmt.Sprintf(config, "orders.>"))
+
+			asked, resumed := make(chan struct{}), make(chan struct{})
+			tell, resume := sync.OnceFunc(func() { close(asked) }), sync.OnceFunc(func() { close(resumed) })
+			defer resume()
+			store.SetFault(func(_ http.ResponseWriter, r *http.Request) bool {
+				if r.Header.Get("Range") != "" {
+					tell()
+					<-resumed
+				}
+				return false
+			})
+			want := `"num_pending":20000`
+			if change == "filter" {
+				send(waiter, create+"c", fmt.Sprintf(config, "orders.new"))
+				<-asked
+			} else {
+				more := cluster.StreamUpdate{Subjects: []string{"orders", "orders.>", "more"}}
+				if _, err := Operator(n).UpdateStream(t.Context(), "orders", more, false); err != nil {
+					t.Fatal(err)
+				}
+				Eventually(t, "the replica has the subject", func() bool { return ReplicaOn(t, n, st).Stream().Captures("more") })
+				want = TieredValue(0)
+				send(waiter, next, `{"batch":1,"no_wait":true}`)
+				<-asked
+				send(h, next, `{"batch":1,"expires":1000000}`)
+				if _, got := h.Message(); !strings.Contains(got, "408 Request Timeout") {
+					t.Fatalf("a pull that expires gets %.80q", got)
+				}
+			}
+			h.do(create+"tail", `{"config":{"durable_name":"tail","deliver_policy":"new"}}`)
+			resume()
+			if _, got := waiter.Message(); !strings.Contains(got, want) {
+				t.Errorf("the request that has waited gets %q", got)
+			}
+		})
+	}
+}
+
 // The gaps that a large stream has got from its source are no messages.
 func TestNATSCountsCopiedGaps(t *testing.T) {
 	t.Parallel()
@@ -128,13 +186,14 @@ func TestNATSCountsCopiedGaps(t *testing.T) {
 		if _, err := Operator(n).Restore(t.Context(), restore); err != nil {
 			t.Fatal(err)
 		}
-		st, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false)
+		unchanged := cluster.WithETag(st.ETag())
+		st, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false, unchanged)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var info NatsInfo
 		h.Ask("$JS.API.STREAM.INFO."+name, "", &info)
-		if info.State.Messages != count || (len(st.Notes) == 0) != (name == "none") {
+		if info.State.Messages != count {
 			t.Errorf("%s: %d messages, and the notes %v", name, info.State.Messages, st.Notes)
 		}
 	}
