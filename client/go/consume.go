@@ -19,9 +19,10 @@ type positions struct {
 }
 
 type position struct {
-	key    partitionKey
-	stream string
-	next   atomic.Uint64 // offset of the next record to deliver
+	key     partitionKey
+	stream  string
+	next    atomic.Uint64 // offset of the next record to deliver
+	deleted bool          // see checkReturned; only the iterating goroutine uses it
 
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position
@@ -131,7 +132,7 @@ var errIterating = errors.New("tidewire: the subscription is being iterated alre
 //   - ErrMalformed: the producer of these records encoded them wrongly. Reading continues after them.
 //
 // Any other error ends the iteration, including that of ctx. ErrOffsetRange also ends it if the
-// position is above the last record, for example after an older copy of the data was restored.
+// position is above the last record, for example after an older copy of the data was restored, or with ErrOtherRecords.
 func (s *Subscription) All(ctx context.Context) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) { s.iterate(ctx, nil, yield) }
 }
@@ -308,6 +309,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		return true, err
 	}
 	if it.err != nil {
+		c.s.positions.noteDeletion(it.err)
 		return false, it.err
 	}
 	runs, err := c.header.Decode(it.body)
@@ -320,19 +322,28 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		if pos == nil {
 			name, ok := c.s.c.streamName(ctx, key.stream)
 			if !ok && ctx.Err() != nil {
-				c.at-- // the next iteration takes it again
-				c.taken[c.at] = it
+				c.putBack(it)
 				return true, context.Cause(ctx)
 			}
 			pos = c.s.positions.add(key, name, c.header.First)
 		}
 		c.pos = pos
 	}
+	if err := c.checkReturned(ctx); err != nil {
+		c.putBack(it)
+		return true, err
+	}
 	if c.header.First > c.pos.next.Load() { // a batch may begin before First
 		c.pos.next.Store(c.header.First)
 	}
 	c.frame, c.runs = it, runs
 	return false, nil
+}
+
+// putBack has the next iteration take the last frame again.
+func (c *cursor) putBack(it item) {
+	c.at--
+	c.taken[c.at] = it
 }
 
 // finishFrame ends the current frame. The frame may cover more

@@ -86,7 +86,7 @@ var (
 	ErrClosed = errors.New("tidewire: the client is closed")
 	// ErrSubscriptionClosed ends the iteration over a subscription that was closed.
 	ErrSubscriptionClosed = errors.New("tidewire: the subscription is closed")
-	// ErrOtherRecords is the error of Subscribe if a stream was restored from a backup without the records before a saved position. It is also an
+	// ErrOtherRecords is the error of Subscribe or All if a stream was restored from a backup without the records before a saved position. It is also an
 	// ErrOffsetRange. To continue, set the Offset of the position to Value, and Seen and SeenTime to 0.
 	ErrOtherRecords = errors.New("the stream has other records there than the program had")
 	// ErrDisconnected means that the connection was lost before the answer came.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,6 +27,31 @@ func (p *position) public() Position {
 		out.Seen, out.SeenTime = p.seen, p.seenTime
 	}
 	return out
+}
+
+// noteDeletion marks the positions in a stream if err says that it was deleted. Only the text names the stream.
+func (p *positions) noteDeletion(err error) {
+	if !errors.Is(err, ErrUnknownStream) {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, pos := range p.m {
+		pos.deleted = pos.deleted || strings.Contains(err.Error(), strconv.Quote(pos.stream))
+	}
+}
+
+// checkReturned checks the position in a stream that was deleted, before a frame moves it. The stream may have been
+// restored from an older backup, so that new records have offsets that the iteration has passed.
+func (c *cursor) checkReturned(ctx context.Context) error {
+	if !c.pos.deleted || c.header.Next <= c.pos.next.Load() {
+		return nil
+	}
+	_, err := c.s.c.checkPositions(ctx, c.s.filter, []Position{c.pos.public()})
+	if c.pos.deleted = err != nil; c.pos.deleted && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 // checkTimeout is how long the check of a position may take. Without an answer, the position counts.

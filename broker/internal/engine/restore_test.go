@@ -173,6 +173,12 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	running := must(c.Subscribe(t.Context(), "orders", client.FromFirst()))(t)
+	for r := range running.All(t.Context()) {
+		if r.Offset == 9 {
+			break
+		}
+	}
 	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, cluster.WithForce()); err != nil {
 		t.Fatal(err)
 	}
@@ -191,6 +197,12 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		t.Errorf("a position above the end: %v", err)
 	}
 	publish(20, 30)
+	for _, want := range []error{client.ErrUnknownStream, client.ErrOtherRecords, client.ErrOtherRecords} {
+		err := running.Each(t.Context(), func(r client.Record) error { return fmt.Errorf("the record %s", r.Value) })
+		if !errors.Is(err, want) {
+			t.Errorf("a subscription that ran meanwhile gets %v, want %v", err, want)
+		}
+	}
 	if values, _, err := read(3, client.FromPositions(early)); err != nil || !slices.Equal(values, []string{"3", "4", "20"}) {
 		t.Errorf("a position from before the backup continues with %v: %v", values, err)
 	}

@@ -96,16 +96,21 @@ func (s *streams) watch(ctx context.Context) {
 // rewound returns where a subscription continues that has not sent its last record. A partition without a position is
 // newer than the subscription. It gets offset 0, so that the client learns if retention has passed that.
 func (s *streams) rewound(positions []client.Position, unsent client.Position) []client.Position {
-	all := make(map[place]client.Position)
-	for _, st := range s.node.State().Living() {
+	all, now := make(map[place]client.Position), s.node.State()
+	for _, st := range now.Living() {
 		if env.Overlaps(st, s.filter) {
 			for i := range uint32(len(st.Partitions)) {
 				all[place{st.ID, i}] = client.Position{Stream: st.Name, StreamID: st.ID, Partition: i}
 			}
 		}
 	}
-	for _, p := range append(positions, unsent) {
-		p.Seen, p.SeenTime = 0, 0
+	for _, p := range positions {
+		if p.StreamID == unsent.StreamID && p.Partition == unsent.Partition {
+			p.Offset = unsent.Offset
+		}
+		if st := now.Streams[p.StreamID]; st == nil || st.Created <= p.SeenTime { // only a restored stream needs the check
+			p.Seen, p.SeenTime = 0, 0
+		}
 		all[place{p.StreamID, p.Partition}] = p
 	}
 	return slices.Collect(maps.Values(all))
