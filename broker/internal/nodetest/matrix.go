@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -108,7 +109,7 @@ func AddToken(t testing.TB, n *node.Node, name string) creds.Token {
 	t.Helper()
 	token := creds.NewToken(creds.Fingerprint{})
 	hash := token.Hash()
-	if _, err := n.Catalog.AddToken(t.Context(), cluster.Token{ID: token.ID, Name: name, Hash: hash[:]}, Patience); err != nil {
+	if _, err := n.Catalog.AddToken(t.Context(), cluster.Token{ID: token.ID, Name: name, Hash: hash[:]}, time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	return token
