@@ -19,10 +19,13 @@ type positions struct {
 }
 
 type position struct {
-	key     partitionKey
-	stream  string
-	next    atomic.Uint64 // offset of the next record to deliver
-	deleted bool          // see checkReturned; only the iterating goroutine uses it
+	key    partitionKey
+	stream string
+	next   atomic.Uint64 // offset of the next record to deliver
+
+	// For checkRestored. Only the iterating goroutine uses them.
+	deleted bool
+	created int64 // of the stream that next refers to
 
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position
@@ -326,10 +329,11 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 				return true, context.Cause(ctx)
 			}
 			pos = c.s.positions.add(key, name, c.header.First)
+			pos.created = c.s.c.topology.created(key.stream)
 		}
 		c.pos = pos
 	}
-	if err := c.checkReturned(ctx); err != nil {
+	if err := c.checkRestored(ctx, it.created); err != nil {
 		c.putBack(it)
 		return true, err
 	}

@@ -41,17 +41,49 @@ func (p *positions) noteDeletion(err error) {
 	}
 }
 
-// checkReturned checks the position in a stream that was deleted, before a frame moves it. The stream may have been
-// restored from an older backup, so that new records have offsets that the iteration has passed.
-func (c *cursor) checkReturned(ctx context.Context) error {
-	if !c.pos.deleted || c.header.Next <= c.pos.next.Load() {
+// created returns when a stream was created, in Unix ms; 0 if the client does not know it.
+func (t *topology) created(id uint64) int64 {
+	if st := t.byID(id); st != nil {
+		return st.created.Load()
+	}
+	return 0
+}
+
+// checkRestored checks the position in a stream that was deleted or created again, before a frame moves it. The stream
+// may have been restored from an older backup, so that new records have offsets that the iteration has passed.
+func (c *cursor) checkRestored(ctx context.Context, created int64) (err error) {
+	pos, client := c.pos, c.s.c
+	if !pos.deleted && created <= pos.created || c.header.Next <= pos.next.Load() {
 		return nil
 	}
-	_, err := c.s.c.checkPositions(ctx, c.s.filter, []Position{c.pos.public()})
-	if c.pos.deleted = err != nil; c.pos.deleted && ctx.Err() != nil {
-		return context.Cause(ctx)
+	asking, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if p := pos.public(); p.SeenTime != 0 {
+		err = client.checkPosition(asking, c.s.filter, &p)
+	} else if pos.created != 0 {
+		err = client.checkUnread(asking, c.s.filter, &p, pos.created)
 	}
-	return err
+	if errors.Is(err, ErrOtherRecords) {
+		return err
+	}
+	if ctx.Err() == nil {
+		pos.deleted, pos.created = false, max(pos.created, created)
+	}
+	return context.Cause(ctx)
+}
+
+// checkUnread checks a position before which the program has had no record. created is that of its stream.
+func (c *Client) checkUnread(ctx context.Context, filter string, p *Position, created int64) error {
+	_, err := c.Stream(ctx, p.Stream)
+	st := c.topology.byID(p.StreamID)
+	if err != nil || st == nil || st.created.Load() == created {
+		return err
+	}
+	next, err := c.offsetSince(ctx, st, p.Partition, filter, wire.Start{From: wire.FromTime, Value: uint64(st.created.Load())})
+	if err != nil || next >= p.Offset {
+		return err
+	}
+	return otherRecords(p, next)
 }
 
 // checkTimeout is how long the check of a position may take. Without an answer, the position counts.
@@ -98,6 +130,10 @@ func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) 
 	if err != nil {
 		return err
 	}
+	return otherRecords(p, next)
+}
+
+func otherRecords(p *Position, next uint64) error {
 	return &Error{Code: wire.CodeOffsetRange, Value: next, Err: ErrOtherRecords, Message: fmt.Sprintf(
 		"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: continue at offset %d, from where on the program had none of the records",
 		p.Stream, p.Partition, p.Offset, next)}

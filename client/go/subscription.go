@@ -76,12 +76,13 @@ type Subscription struct {
 
 // item is one RECORDS frame, or an error that came instead.
 type item struct {
-	buf  *buffer
-	body []byte // the body of the frame, in buf
-	size int64  // the size of the frame, which counts against the window
-	cost int64  // in Subscription.held
-	from *readSession
-	err  error
+	buf     *buffer
+	body    []byte // the body of the frame, in buf
+	size    int64  // the size of the frame, which counts against the window
+	cost    int64  // in Subscription.held
+	from    *readSession
+	created int64 // of its stream, as known at its arrival
+	err     error
 }
 
 // Subscribe begins to receive the records whose subject matches filter. A filter is a subject in which a
@@ -131,6 +132,9 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		if err = c.retry(ctx, attempt, false, err); err != nil {
 			return nil, err
 		}
+	}
+	for key, pos := range s.positions.m {
+		pos.created = c.topology.created(key.stream)
 	}
 	c.mu.Lock()
 	if c.subs == nil || c.closing {
@@ -434,7 +438,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	key := partitionKey{h.Stream, h.Partition}
 	misplaced := s.atLeader && !b.fromLeader(key, runs)
 	outside := b.outsideZone()
-	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b}
+	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b, created: s.c.topology.created(h.Stream)}
 	if own != nil {
 		b.cn.bufferKept = true
 		it.buf, it.body = own, f.Body

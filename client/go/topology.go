@@ -50,6 +50,7 @@ type stream struct {
 	namedFor []string      // see learnNamed; guarded by topology.mu
 	deleted  atomic.Bool   // deleted: the client must ask the cluster again
 	maxAge   atomic.Int64  // of its retention, as the client has last heard it
+	created  atomic.Int64  // Unix ms; it rises if a restored stream gets the same id
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
 	mu         sync.Mutex
@@ -106,6 +107,7 @@ func (t *topology) learn(top *wire.Topology) {
 		}
 		st.filters = withFilters(st.filters, info.Subjects)
 		st.maxAge.Store(int64(info.Retention.MaxAge))
+		st.created.Store(max(st.created.Load(), int64(info.Created)))
 		st.learn(t.c, info)
 	}
 }

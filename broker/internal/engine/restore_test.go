@@ -1,10 +1,13 @@
 package engine_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -174,6 +177,8 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	running := must(c.Subscribe(t.Context(), "orders", client.FromFirst()))(t)
+	unread := must(c.Subscribe(t.Context(), "orders"))(t)
+	away, reconnect := subscribeAndDisconnect(t, n, "orders")
 	for r := range running.All(t.Context()) {
 		if r.Offset == 9 {
 			break
@@ -197,10 +202,16 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		t.Errorf("a position above the end: %v", err)
 	}
 	publish(20, 30)
+	reconnect()
+	unwanted := func(r client.Record) error { return fmt.Errorf("the record %s", r.Value) }
+	if err := away.Each(t.Context(), unwanted); !errors.Is(err, client.ErrOtherRecords) {
+		t.Errorf("a subscription that was disconnected meanwhile gets %v", err)
+	}
 	for _, want := range []error{client.ErrUnknownStream, client.ErrOtherRecords, client.ErrOtherRecords} {
-		err := running.Each(t.Context(), func(r client.Record) error { return fmt.Errorf("the record %s", r.Value) })
-		if !errors.Is(err, want) {
-			t.Errorf("a subscription that ran meanwhile gets %v, want %v", err, want)
+		for _, s := range []*client.Subscription{running, unread} {
+			if err := s.Each(t.Context(), unwanted); !errors.Is(err, want) {
+				t.Errorf("a subscription that ran meanwhile gets %v, want %v", err, want)
+			}
 		}
 	}
 	if values, _, err := read(3, client.FromPositions(early)); err != nil || !slices.Equal(values, []string{"3", "4", "20"}) {
@@ -215,6 +226,26 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 	if values, _, err := read(1, client.FromPositions(late)); err != nil || values[0] != "20" {
 		t.Errorf("the program continues with %v: %v", values, err)
 	}
+}
+
+func subscribeAndDisconnect(t *testing.T, n *node.Node, filter string) (s *client.Subscription, reconnect func()) {
+	var down sync.Mutex
+	var conns []net.Conn
+	c := must(client.Connect(t.Context(), n.Addr().String(), client.WithDialer(func(_ context.Context, address string) (net.Conn, error) {
+		down.Lock()
+		defer down.Unlock()
+		conn, err := net.Dial("tcp", address)
+		conns = append(conns, conn)
+		return conn, err
+	})))(t)
+	s = must(c.Subscribe(t.Context(), filter))(t)
+	down.Lock()
+	reconnect = sync.OnceFunc(down.Unlock)
+	t.Cleanup(func() { reconnect(); _ = c.Close() })
+	for _, conn := range conns {
+		_ = conn.Close()
+	}
+	return s, reconnect
 }
 
 // A stream has got tiering after a record with a time to live.

@@ -2,11 +2,13 @@ package records
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -157,7 +159,7 @@ func (f *feed) flush(send func(*logv1.ConsumeStreamResponse) error) (done bool, 
 // problemOf returns what the client gets for an error after which reading can continue; nil for other errors.
 func problemOf(err error) *logv1.Problem {
 	we, ok := wireError(err).(*wire.Error)
-	if !ok {
+	if !ok || errors.Is(err, client.ErrOtherRecords) {
 		return nil
 	}
 	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String()}

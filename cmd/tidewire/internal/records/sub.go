@@ -341,7 +341,7 @@ func stopped(err error, filter string) error {
 func (v *sub) passable(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	switch {
-	case !ok:
+	case !ok, errors.Is(err, client.ErrOtherRecords):
 		return false
 	case errors.Is(err, client.ErrDataLoss) && v.losses[e.Message]:
 	case errors.Is(err, client.ErrOffsetRange), errors.Is(err, client.ErrDataLoss):

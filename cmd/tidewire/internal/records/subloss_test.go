@@ -17,6 +17,9 @@ func TestSubPrintsALossOnce(t *testing.T) {
 			t.Error("reading stops")
 		}
 	}
+	if v.passable(&client.Error{Code: wire.CodeOffsetRange, Err: client.ErrOtherRecords}) {
+		t.Error("reading continues in a restored stream")
+	}
 	if strings.Count(said.String(), "missing:") != 2 {
 		t.Errorf("sub prints %q", &said)
 	}
