@@ -333,7 +333,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		}
 		c.pos = pos
 	}
-	if err := c.checkRestored(ctx, it.created); err != nil {
+	if err := c.checkRestored(it.created); err != nil {
 		c.putBack(it)
 		return true, err
 	}

@@ -51,12 +51,12 @@ func (t *topology) created(id uint64) int64 {
 
 // checkRestored checks the position in a stream that was deleted or created again, before a frame moves it. The stream
 // may have been restored from an older backup, so that new records have offsets that the iteration has passed.
-func (c *cursor) checkRestored(ctx context.Context, created int64) (err error) {
+func (c *cursor) checkRestored(created int64) (err error) {
 	pos, client := c.pos, c.s.c
 	if !pos.deleted && created <= pos.created || c.header.Next <= pos.next.Load() {
 		return nil
 	}
-	asking, cancel := context.WithTimeout(ctx, checkTimeout)
+	asking, cancel := context.WithTimeout(client.ctx, checkTimeout) // short iterations would never finish the check
 	defer cancel()
 	if p := pos.public(); p.SeenTime != 0 {
 		err = client.checkPosition(asking, c.s.filter, &p)
@@ -66,10 +66,8 @@ func (c *cursor) checkRestored(ctx context.Context, created int64) (err error) {
 	if errors.Is(err, ErrOtherRecords) {
 		return err
 	}
-	if ctx.Err() == nil {
-		pos.deleted, pos.created = false, max(pos.created, created)
-	}
-	return context.Cause(ctx)
+	pos.deleted, pos.created = false, max(pos.created, created)
+	return nil
 }
 
 // checkUnread checks a position before which the program has had no record. created is that of its stream.
