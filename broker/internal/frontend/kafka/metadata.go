@@ -38,7 +38,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			continue
 		}
 		t := &resp.Topics[i]
-		t.Partitions = c.describePartitions(st, looked, up)
+		t.TopicID, t.Partitions = topicID(d.Catalog.State(), st), c.describePartitions(st, looked, up)
 		if req.IncludeTopicAuthorizedOperations {
 			t.AuthorizedOperations = c.operationsOn(st)
 		}

@@ -143,3 +143,8 @@ func settingsOf(st *cluster.Stream) (all []kmsg.DescribeConfigsResponseResourceC
 	add("min.insync.replicas", strconv.Itoa(int(st.Replicas)/2+1), kmsg.ConfigTypeInt, true, true)
 	return all
 }
+
+// usesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a stream's records.
+func usesLogAppendTime(st *cluster.Stream) bool {
+	return st.Notes["kafka.message.timestamp.type"] == "LogAppendTime"
+}
