@@ -16,6 +16,7 @@ type Handoff struct {
 	addr   func() net.Addr
 	conns  chan net.Conn
 	done   chan struct{}
+	resets bool         // see Detached.ResetOnClose
 	mu     sync.Mutex   // guards closed and sends to conns; never held for long
 	closed bool         // offer takes no more connections
 	Open   atomic.Int64 // connections that were detached for this server and are not closed
@@ -31,6 +32,9 @@ func newHandoff(addr func() net.Addr) *Handoff {
 // Offer gives c to the server. It returns false if the queue is full or the listener is closed; then the caller closes c. What it takes is
 // accepted or closed. It never blocks.
 func (h *Handoff) Offer(c net.Conn) bool {
+	if d, is := c.(*Detached); is {
+		d.ResetOnClose(h.resets)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
@@ -87,6 +91,7 @@ type Detached struct {
 	unwatch      func()        // ends the watch for the revocation of that certificate
 	adminAt      string        // where the admin API is served; empty: on this connection too
 	closed       atomic.Bool
+	resets       atomic.Bool // see ResetOnClose
 	all          *idleConns
 	idle         *list.Element // in all; nil: not idle
 }
@@ -125,6 +130,9 @@ func (d *Detached) Close() error {
 		if d.expiry != nil {
 			d.expiry.Stop()
 		}
+	}
+	if d.resets.Load() {
+		return d.socket().Close() // TLS would announce an orderly close
 	}
 	return d.Conn.Close()
 }

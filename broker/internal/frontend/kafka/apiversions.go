@@ -16,7 +16,7 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 
 // olderAPIVersions answers a version of ApiVersions that the door does not know. Every client reads version 0, and then asks again.
 func (c *conn) olderAPIVersions(correlation int32) answer {
-	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
+	return answer{early: true, done: make(chan struct{}), finish: func() ([]byte, bool) {
 		resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
 		c.apiVersions(nil, resp)
 		return encode(correlation, resp), true

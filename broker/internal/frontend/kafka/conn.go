@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -40,7 +39,7 @@ const (
 // conn is one connection. Its reader waits while its writer serves a request, so only one of them at a time uses caller and the fields after it.
 type conn struct {
 	door    *Door
-	socket  net.Conn
+	socket  *port.Detached
 	in      *bufio.Reader
 	ctx     context.Context // ends when the client has gone, or the door takes no more requests
 	account *memory.Account
@@ -68,6 +67,7 @@ type answer struct {
 	finish func() (frame []byte, goOn bool)
 	held   *memory.Account
 	done   chan struct{} // if not nil, it is closed after the answer
+	early  bool          // it answers ApiVersions, after which an orderly close is still fatal for franz-go
 }
 
 func (d *Door) serve(socket *port.Detached) {
@@ -96,6 +96,9 @@ func (d *Door) serve(socket *port.Detached) {
 	close(c.answers)
 	writer.Wait()
 	if r, refused := errors.AsType[*refusal](err); refused {
+		if !r.code.Retriable {
+			socket.ResetOnClose(false)
+		}
 		c.refuse(r.code, r.words)
 	}
 }
@@ -173,6 +176,9 @@ func (c *conn) write() {
 		err := c.door.Guarded(func() error {
 			frame, goOn = a.finish()
 			a.held.Set(int64(len(frame)))
+			if len(frame) > 0 && !a.early {
+				c.socket.ResetOnClose(false)
+			}
 			return c.send(frame)
 		})
 		if err != nil || !goOn {

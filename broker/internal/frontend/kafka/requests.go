@@ -106,7 +106,7 @@ func (c *conn) next() (answer, error) {
 	if err := c.decode(f, req); err != nil {
 		return answer{}, err
 	}
-	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
+	return answer{done: make(chan struct{}), early: key == kmsg.ApiVersions, finish: func() ([]byte, bool) {
 		resp := req.ResponseKind()
 		kind.serve(c, req, resp)
 		return encode(correlation, resp), !c.last

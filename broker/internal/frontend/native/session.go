@@ -391,6 +391,9 @@ func (s *session) sendAway(within time.Duration, why string) {
 
 // closed releases everything after gnet has closed the connection.
 func (s *session) closed(err error) {
+	if s.state == stateSniff && s.server.Ctx.Err() != nil && s.server.port.MayBeKafka(nil) {
+		_ = s.conn.SetLinger(0) // see port.Detached.ResetOnClose
+	}
 	s.state = stateClosed
 	s.out = nil
 	delete(s.loop.sessions, s)
