@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -50,6 +51,9 @@ var codes = map[wire.Code]*kerr.Error{
 	wire.CodeOffsetRange:     kerr.OffsetOutOfRange,
 }
 
+// mostMessage limits the bytes of an error message, which may quote a request. A Kafka string has at most 32,767.
+const mostMessage = 4 << 10
+
 // failure returns the code and the words of an error about a topic or a partition; 0 and nil for no error.
 func (c *conn) failure(err error) (code int16, words *string) {
 	if err == nil {
@@ -63,6 +67,9 @@ func (c *conn) failure(err error) (code int16, words *string) {
 			r.code = kerr.UnknownServerError
 		}
 	}
+	if len(r.words) > mostMessage {
+		r = &refusal{r.code, strings.ToValidUTF8(r.words[:mostMessage], "") + "…"}
+	}
 	switch r.code {
 	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists, kerr.UnknownTopicOrPartition:
 		return r.code.Code, &r.words // every client meets these, and knows what they mean
@@ -73,5 +80,16 @@ func (c *conn) failure(err error) (code int16, words *string) {
 // code is failure for a response that has no field for words.
 func (c *conn) code(err error) int16 {
 	code, _ := c.failure(err)
+	return code
+}
+
+// The first versions of Produce and Fetch whose clients know KAFKA_STORAGE_ERROR.
+const produceStorageError, fetchStorageError = 4, 6
+
+// storageErrorSince replaces KAFKA_STORAGE_ERROR in a version before first. A client does not retry an unknown code.
+func storageErrorSince(first, version, code int16) int16 {
+	if code == kerr.KafkaStorageError.Code && version < first {
+		return kerr.NotLeaderForPartition.Code
+	}
 	return code
 }

@@ -24,6 +24,8 @@ const (
 	mostWait = time.Minute
 	// lookEvery is how often a Fetch that waits looks whether its replicas are cut off or gone, and whether the client still has its rights.
 	lookEvery = 500 * time.Millisecond
+	// readCommitted is the isolation level of a client that skips aborted transactions.
+	readCommitted = 1
 )
 
 // fetching is a Fetch request. It is answered as soon as there is a record, whatever MinBytes says: records that waited in the door could be
@@ -51,7 +53,7 @@ type source struct {
 }
 
 func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-	if req.SessionID != 0 {
+	if req.SessionID != 0 && req.SessionEpoch > 0 { // with the epochs 0 and -1, the request names all its partitions
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
@@ -77,7 +79,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		f.wait(woken)
 	}
 	for i := range f.sources {
-		f.tell(&f.sources[i])
+		f.tell(&f.sources[i], req)
 	}
 }
 
@@ -245,11 +247,14 @@ func (f *fetching) read(s *source, high uint64) error {
 const mostPassed = 64
 
 // tell fills in the response for a source.
-func (f *fetching) tell(s *source) {
+func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	told := s.told
 	told.RecordBatches, told.HighWatermark = []byte{}, -1
-	if told.ErrorCode = f.code(s.err); s.err != nil {
+	if told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(s.err)); s.err != nil {
 		return
+	}
+	if req.IsolationLevel == readCommitted { // Kafka sends null only to other readers
+		told.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	}
 	told.HighWatermark, told.LogStartOffset = int64(s.part.High()), int64(s.part.Start())
 	told.LastStableOffset = told.HighWatermark

@@ -147,6 +147,10 @@ func TestDamageIsAnError(t *testing.T) {
 	if records, next := recordsIn(t, c.tryFetch("a", 0), 0); len(records) != 1 || next != 1 {
 		t.Fatalf("%d records, and the client goes on at %d", len(records), next)
 	}
-	wantCode(t, c.tryFetch("a", 1).ErrorCode, nil, kerr.KafkaStorageError, "")
+	for version, want := range map[int16]*kerr.Error{5: kerr.NotLeaderForPartition, 6: kerr.KafkaStorageError} {
+		req := fetchRequest("a", 1)
+		req.Version = version
+		wantCode(t, askRaw[*kmsg.FetchResponse](c, req).Topics[0].Partitions[0].ErrorCode, nil, want, "")
+	}
 	c.holds("a", 2, "last")
 }

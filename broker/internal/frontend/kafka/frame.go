@@ -98,7 +98,9 @@ func (f *frame) length() int {
 const mostText = 255
 
 // text reads a string, and returns its first mostText bytes. ok is false for null.
-func (f *frame) text() (s string, ok bool) {
+func (f *frame) text() (s string, ok bool) { return f.textUpTo(mostText) }
+
+func (f *frame) textUpTo(most int) (s string, ok bool) {
 	var n int
 	if f.flexible {
 		n = f.length()
@@ -108,7 +110,7 @@ func (f *frame) text() (s string, ok bool) {
 	if n < 0 || !f.has(n) {
 		return "", false
 	}
-	s = string(f.fill(make([]byte, min(n, mostText))))
+	s = string(f.fill(make([]byte, min(n, most))))
 	f.skip(n - len(s))
 	return s, true
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -107,8 +108,8 @@ func (p *producing) receive(into []byte) []byte {
 func (p *producing) readTopic() {
 	f := p.frame
 	t := kmsg.NewProduceResponseTopic()
-	t.Topic, _ = f.text()
-	f.err = cmp.Or(f.err, p.take(itemCost))
+	t.Topic, _ = f.textUpTo(math.MaxInt16) // the client looks for this name in the response, even if it is not valid
+	f.err = cmp.Or(f.err, p.take(itemCost+2*len(t.Topic)))
 	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
 		number, size := f.int32(), max(f.length(), 0)
 		s := p.readBatch(t.Topic, number, size)
@@ -269,6 +270,7 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 				told.LogStartOffset = int64(s.producer.Partition().Start())
 			}
 			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
+				told.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, told.ErrorCode)
 				failed = told
 			}
 		}

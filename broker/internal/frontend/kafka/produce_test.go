@@ -267,6 +267,11 @@ func TestFullDisk(t *testing.T) {
 	c.stores("a", batchOf(valued("before")...), 0)
 	nodetest.FillDisk(t, n)
 	c.refuses("a", batchOf(valued("x")...), kerr.KafkaStorageError, "nothing is stored")
+	for version, want := range map[int16]*kerr.Error{3: kerr.NotLeaderForPartition, 4: kerr.KafkaStorageError} {
+		req := produceRequest("a", sealed(batchOf(valued("x")...)))
+		req.Version = version
+		wantCode(t, askRaw[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0].ErrorCode, nil, want, "")
+	}
 	c.holds("a", 0, "before")
 }
 
