@@ -121,7 +121,7 @@ func (m *Matcher) Reaches(from, to storage.Offset) bool {
 func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 	for i := range m.erasures {
 		e := &m.erasures[i]
-		if e.Keyless && len(r.Key) > 0 {
+		if e.Keyless && r.HasKey() {
 			continue
 		}
 		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {

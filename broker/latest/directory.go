@@ -17,7 +17,16 @@ const DeletedHeader = wire.DeletedHeader
 // digest stands for a key, however long the key is. Nobody can find two keys with the same digest.
 type digest [16]byte
 
-// digestOf returns the digest of a record's key.
+// KeyOf returns what a record is kept under: its key, or its subject if it has no key. The other result is empty. So
+// both are empty for the empty key, and only for that.
+func KeyOf(r *wire.Record) (key, subject []byte) {
+	if r.HasKey() {
+		return r.Key, nil
+	}
+	return nil, r.Subject
+}
+
+// digestOf returns the digest of what KeyOf returns.
 func digestOf(key, subject []byte) (d digest) {
 	var room [256]byte
 	b := append(room[:0], 'k')
@@ -31,7 +40,7 @@ func digestOf(key, subject []byte) (d digest) {
 
 // Deletes reports whether a record deletes its key.
 func Deletes(r *wire.Record) bool {
-	return len(r.Value) == 0 && len(r.Key) > 0 && marked(r)
+	return len(r.Value) == 0 && r.HasKey() && marked(r)
 }
 
 // marked reports whether a record has the header of deletions.

@@ -1,6 +1,6 @@
 // Package latest keeps the newest records of each key of a partition, as Bitcask does for its keys.
 //
-// The key of a record is its Key or, if that is empty, its subject. A Keeper has a directory in memory: for each key the offsets of its
+// The key of a record is its Key or, if it has none, its subject (KeyOf). A Keeper has a directory in memory: for each key the offsets of its
 // newest records. The directory follows the partition's high watermark, so it only knows committed records. Get reads through it.
 //
 // From time to time, Pass settles the partition's old entries (raft.Partition.Settle) and rewrites the segments in which many records are no

@@ -167,7 +167,8 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset) (*wire.Run
 	var run *wire.Run
 	err := k.part.Log().EntryAt(at, func(e storage.Entry) (err error) {
 		run, err = raft.Single(e, at, func(r *wire.Record) bool {
-			return bytes.Equal(r.Key, key) && (len(key) > 0 || string(r.Subject) == subject)
+			has, on := KeyOf(r)
+			return bytes.Equal(has, key) && (len(key) > 0 || string(on) == subject)
 		})
 		return err
 	})

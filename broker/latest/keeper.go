@@ -246,7 +246,7 @@ func (k *Keeper) read(end storage.Offset, count *uint64) error {
 					*count++
 				}
 				if o >= k.at && o < end {
-					k.dir.add(digestOf(rec.Key, rec.Subject), placeOf(o, Deletes(rec)))
+					k.dir.add(digestOf(KeyOf(rec)), placeOf(o, Deletes(rec)))
 				}
 			})
 			if err != nil {
@@ -277,7 +277,7 @@ func (k *Keeper) Expire(r *wire.Record, at storage.Offset) {
 	dir := k.dir
 	k.mu.Unlock()
 	if dir != nil {
-		dir.expire(digestOf(r.Key, r.Subject), at)
+		dir.expire(digestOf(KeyOf(r)), at)
 	}
 }
 

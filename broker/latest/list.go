@@ -106,7 +106,7 @@ func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) erro
 		if b.Mixed() {
 			subject = rec.Subject
 		}
-		keep = at >= l.from && at < l.high && wire.Match(l.Filter, subject) && l.dir.newestBelow(digestOf(rec.Key, subject), at, l.high) &&
+		keep = at >= l.from && at < l.high && wire.Match(l.Filter, subject) && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high) &&
 			(l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
 		return keep, !l.KeysOnly || marked(rec) // without its value, a marked record would delete the key
 	})

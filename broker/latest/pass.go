@@ -287,7 +287,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 		}
 	}
 	keep := func(o storage.Offset, r *wire.Record) bool {
-		key := digestOf(r.Key, r.Subject)
+		key := digestOf(KeyOf(r))
 		if erase != nil && erase.Match(o, r) {
 			erased = append(erased, deletion{key, o})
 			return false

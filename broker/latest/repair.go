@@ -83,7 +83,7 @@ func (k *Keeper) makeHints(s storage.SettledSegment) (b []byte, n content, err e
 	err = k.part.Log().Look(s.ID, func(e storage.Entry) error {
 		return raft.Records(e, func(o storage.Offset, r *wire.Record) {
 			n.records++
-			noted.add(digestOf(r.Key, r.Subject), placeOf(o, Deletes(r)))
+			noted.add(digestOf(KeyOf(r)), placeOf(o, Deletes(r)))
 		})
 	})
 	if err != nil {

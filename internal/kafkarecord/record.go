@@ -20,8 +20,7 @@ const (
 	// SubjectHeader names the subject of a record in Kafka's form.
 	SubjectHeader = "Tidewire-Record-Subject"
 
-	notesHeader = "Tidewire-Kafka"
-	emptyKey    = "key"
+	notesHeader = wire.KafkaHeader
 )
 
 var subjectName, notesName, deletedName = []byte(SubjectHeader), []byte(notesHeader), []byte(wire.DeletedHeader)
@@ -44,7 +43,7 @@ func (c *Converter) Append(b *wire.Builder, topic string, r *Record) error {
 	subject := topic
 	c.headers, c.notes = c.headers[:0], c.notes[:0]
 	if r.Key != nil && len(r.Key) == 0 {
-		c.notes = append(c.notes, ","+emptyKey...)
+		c.notes = append(c.notes, ","+wire.KafkaEmptyKey...)
 	}
 	for _, h := range r.Headers {
 		switch string(h.Name) {
@@ -71,8 +70,8 @@ func (c *Converter) Append(b *wire.Builder, topic string, r *Record) error {
 // Out returns a stored record of a topic in Kafka's form. The result refers to r, and is valid until the next use of c.
 func (c *Converter) Out(topic string, r *wire.Record) Record {
 	out := Record{Time: r.Time, Value: notNull(r.Value)}
-	if len(r.Key) > 0 {
-		out.Key = r.Key
+	if r.HasKey() {
+		out.Key = notNull(r.Key)
 	}
 	c.headers = c.headers[:0]
 	if r.HeaderCount() > 0 {
@@ -102,9 +101,7 @@ func (c *Converter) takeHeaders(r *wire.Record, out *Record) {
 		c.headers = append(c.headers, wire.Header{Name: h.Name, Value: notNull(h.Value)})
 	}
 	for note := range bytes.SplitSeq(notes, []byte(",")) {
-		if string(note) == emptyKey {
-			out.Key = notNull(r.Key)
-		} else if i, err := strconv.ParseUint(string(note), 10, 31); err == nil && int(i) < len(c.headers) && len(c.headers[i].Value) == 0 {
+		if i, err := strconv.ParseUint(string(note), 10, 31); err == nil && int(i) < len(c.headers) && len(c.headers[i].Value) == 0 {
 			c.headers[i].Value = nil
 		}
 	}

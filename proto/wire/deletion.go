@@ -1,6 +1,9 @@
 package wire
 
-import "encoding/binary"
+import (
+	"bytes"
+	"encoding/binary"
+)
 
 // DeletedHeader is the header of a record that deletes its key. Such a record has no value.
 const DeletedHeader = "Tidewire-Deleted"
@@ -8,10 +11,17 @@ const DeletedHeader = "Tidewire-Deleted"
 // deletedHeaders are the encoded headers of a deletion: DeletedHeader with an empty value.
 var deletedHeaders = appendString(appendString(nil, DeletedHeader), "")
 
+// deletedEmptyKey are those of a deletion of the empty key.
+var deletedEmptyKey = appendString(appendString(bytes.Clone(deletedHeaders), KafkaHeader), KafkaEmptyKey)
+
 // Deletion returns the record that stands for r after r has expired in a stream that keeps the newest records of each key. It has the offset,
-// time, subject and key of r, no value, and only the header DeletedHeader. Without it, a reader would take an older value for the newest.
+// time, subject and key of r, no value, and the header DeletedHeader. Without it, a reader would take an older value for the newest.
 func (r *Record) Deletion() Record {
-	return Record{OffsetDelta: r.OffsetDelta, Time: r.Time, Subject: r.Subject, Key: r.Key, headers: deletedHeaders, headerCount: 1}
+	d := Record{OffsetDelta: r.OffsetDelta, Time: r.Time, Subject: r.Subject, Key: r.Key, headers: deletedHeaders, headerCount: 1}
+	if r.hasEmptyKey() {
+		d.headers, d.headerCount = deletedEmptyKey, 2
+	}
+	return d
 }
 
 // appendDeletion appends r.Deletion as a record of the filtered form of h.
@@ -22,7 +32,8 @@ func (r *Record) appendDeletion(dst []byte, h *Batch) []byte {
 		b = append(binary.AppendUvarint(b, uint64(len(r.Subject))), r.Subject...)
 	}
 	b = append(binary.AppendUvarint(b, uint64(len(r.Key))), r.Key...)
-	b = append(append(b, 1), deletedHeaders...)
+	d := r.Deletion()
+	b = append(append(b, byte(d.headerCount)), d.headers...)
 	dst = binary.AppendUvarint(dst, uint64(r.OffsetDelta))
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
 }

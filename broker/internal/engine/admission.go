@@ -83,9 +83,9 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 			return nil, &RecordError{Index: first(b.Iterate(raw), removesAll), Err: err}
 		}
 	}
-	if g.caller != nil && st.KeepLatest > 0 && !g.keys && first(b.Iterate(raw), hasKey) >= 0 {
+	if g.caller != nil && st.KeepLatest > 0 && !g.keys && first(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
 		if err := g.caller.mayChangeKeys(st); err != nil {
-			return nil, &RecordError{Index: first(b.Iterate(raw), hasKey), Err: err}
+			return nil, &RecordError{Index: first(b.Iterate(raw), (*wire.Record).HasKey), Err: err}
 		}
 		g.keys = true
 	}
@@ -101,8 +101,6 @@ func first(it wire.Iterator, is func(*wire.Record) bool) int {
 	}
 	return -1
 }
-
-func hasKey(r *wire.Record) bool { return len(r.Key) > 0 }
 
 // RecordError says which record is the first reason for the refusal of a batch.
 type RecordError struct {

@@ -35,21 +35,18 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 	w.keys = raft.Keys{Records: w.keys.Records[:0]}
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
-		subject := b.Subject
-		if b.Mixed() {
-			subject = rec.Subject
-		}
-		w.keys.Records = append(w.keys.Records, raft.Key{Hash: hashOfKey(rec.Key, subject), Deletes: latest.Deletes(&rec)})
+		key, subject := latest.KeyOf(&rec)
+		w.keys.Records = append(w.keys.Records, raft.Key{Hash: hashOfKey(key, subject), Deletes: latest.Deletes(&rec)})
 		if !conditional {
 			continue
 		}
-		stored, upTo, damage, known := p.part.Latest.Find(rec.Key, subject)
+		stored, upTo, damage, known := p.part.Latest.Find(key, subject)
 		if w.keys.Stored, w.keys.Known = stored, upTo; !known {
 			p.engine.replicas.LearnKeys(p.part)
 			return nil, &raft.UndecidedError{RetryAfter: learnTime}
 		}
 		if w.keys.Lost = p.part.LostSince(stored.End); w.keys.Lost == nil && damage != nil {
-			if w.keys.Lost = p.part.CheckKey(rec.Key, string(subject), damage); w.keys.Lost == nil {
+			if w.keys.Lost = p.part.CheckKey(key, string(subject), damage); w.keys.Lost == nil {
 				return nil, &raft.UndecidedError{RetryAfter: damageTime}
 			}
 		}
@@ -60,7 +57,7 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 	return &w.keys, nil
 }
 
-// hashOfKey returns the hash of a record's key, which is its subject if it has none.
+// hashOfKey returns the hash of what latest.KeyOf returns.
 func hashOfKey(key, subject []byte) uint64 {
 	if len(key) > 0 {
 		return maphash.Bytes(replica.KeySeed, key)

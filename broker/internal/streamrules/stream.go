@@ -314,7 +314,7 @@ func (s *Stream) add(r *Rules, rec *Record) {
 	s.expire(r, min(s.log.StoredAt(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
 	s.lastTime = rec.Stored
 	h := headersOf(rec)
-	if r.stream.KeepLatest > 0 && len(rec.Key) > 0 && !s.keyed {
+	if r.stream.KeepLatest > 0 && rec.HasKey() && !s.keyed {
 		s.keyed = true
 		x.NoteDropped(false)
 	}

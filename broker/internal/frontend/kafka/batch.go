@@ -72,6 +72,7 @@ type produced struct {
 	baseTime int64
 	codec    codec
 	records  []byte
+	emptyKey bool // convert has found a key that is empty, and not null
 }
 
 // parseBatch checks the header and the checksum of b, which must be one batch. The result refers to b.
@@ -149,9 +150,10 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {
 			return nil, refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
 		}
-		if st.KeepLatest > 0 && len(r.Key) == 0 {
+		if st.KeepLatest > 0 && r.Key == nil {
 			return nil, refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
 		}
+		p.emptyKey = p.emptyKey || r.Key != nil && len(r.Key) == 0
 		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
 		err := v.records.Append(&v.builder, st.Name, &r)
 		if errors.Is(err, wire.ErrFull) && len(parts) < mostParts-1 {
