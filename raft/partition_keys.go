@@ -35,6 +35,8 @@ type Keys struct {
 	Known  storage.Offset
 	// Lost is set if a newer record than Stored may be lost below Known. It refuses the batch, unless the key has a record from Known on.
 	Lost error
+
+	Scattered bool // other partitions may have records of the same keys
 }
 
 // recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of keys only has records
@@ -107,6 +109,9 @@ func (p *Partition) forgetKeysLocked() {
 func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *Keys) (waits bool, err error) {
 	if keys == nil || len(keys.Records) != 1 {
 		return false, malformed("batch", "a condition on a key, and no key")
+	}
+	if c.OnlyHere && keys.Scattered {
+		return false, &KeyError{Newest: keys.Stored}
 	}
 	if !p.keys.on {
 		p.keys.begin(p.tail)

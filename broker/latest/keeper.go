@@ -48,6 +48,9 @@ type Config struct {
 	// Missing returns an error if the log may lack records from an offset on, without being damaged there. Get returns it
 	// for keys that have no later record. It must not block. Default: the log lacks none.
 	Missing func(from storage.Offset) error
+	// Elsewhere returns those of the digests whose keys have a value in another partition (Keeper.Valued). Their
+	// tombstones stay, and after an error all do. It may block. Default: none has.
+	Elsewhere func(digests func() [][]byte) ([][]byte, error)
 }
 
 // MaxKeep is the largest number of records of a key that a Keeper keeps.
@@ -107,8 +110,9 @@ type Keeper struct {
 
 	current atomic.Pointer[progress] // for Newest
 
-	passing sync.Mutex      // held during a Pass; taken before mu; guards the field below
+	passing sync.Mutex      // held during a Pass; taken before mu; guards the fields below
 	damaged map[uint64]bool // segments that cannot be rewritten, by ID
+	held    held
 }
 
 // New returns a Keeper. It reads nothing yet.

@@ -91,6 +91,9 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 			parts[i].live, parts[i].expired = p.live+p.expired, 0
 		}
 	}
+	if erase == nil {
+		k.holdTombstones(dir, parts, over)
+	}
 	choose(parts)
 	if err := erase.choose(parts); err != nil {
 		return done, err
@@ -303,7 +306,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 			refused = append(refused, deletion{key, o})
 			return false
 		case expires:
-			if drops && before != nil && !before[key] {
+			if drops && before != nil && !before[key] && !k.held.keys[key] {
 				gone = append(gone, deletion{key, o})
 				return false
 			}

@@ -30,6 +30,20 @@ type terms struct {
 	atOffset bool // the record must get this offset
 	key      wire.KeyCondition
 	offset   uint64
+	onlyHere bool      // see wire.Conditions
+	in       *producer // of the partition that gets the record; nil: the key decides
+}
+
+// place returns the producer for a record whose key chooses p, and the terms that are left.
+func (t *terms) place(p *producer) (*producer, *terms) {
+	if t.in.stream == p.stream {
+		p = t.in
+	}
+	left := *t
+	if left.in = nil; left == (terms{}) {
+		return p, nil
+	}
+	return p, &left
 }
 
 // alone reports whether the record needs a batch of its own.
@@ -87,7 +101,7 @@ func (p *producer) separateLocked(t *terms) {
 func (p *producer) addTermsLocked(t *terms) {
 	b := p.open
 	if b.conditions == nil {
-		b.conditions = &wire.Conditions{AtOffset: t.atOffset, Key: t.key, Offset: t.offset}
+		b.conditions = &wire.Conditions{AtOffset: t.atOffset, Key: t.key, OnlyHere: t.onlyHere, Offset: t.offset}
 		clear(p.ids)
 	}
 	if t.id == (wire.ID{}) {
@@ -118,7 +132,7 @@ func (b *batch) termsAt(index uint32) *terms {
 	if b.conditions == nil {
 		return nil
 	}
-	t := &terms{atOffset: b.conditions.AtOffset, key: b.conditions.Key, offset: b.conditions.Offset}
+	t := &terms{atOffset: b.conditions.AtOffset, key: b.conditions.Key, onlyHere: b.conditions.OnlyHere, offset: b.conditions.Offset}
 	if at := int(index) * wire.IDBytes; at < len(b.conditions.IDs) {
 		t.id = wire.ID(b.conditions.IDs[at:])
 	}
@@ -129,13 +143,14 @@ func (b *batch) termsAt(index uint32) *terms {
 }
 
 // conditionsLocked encodes the conditions under which b is sent. It returns nil if there are none.
-func (p *producer) conditionsLocked(b *batch) []byte {
+func (p *producer) conditionsLocked(b *batch, cn *conn) []byte {
 	var c wire.Conditions
 	if b.conditions != nil {
 		if len(b.conditions.IDs) > 0 {
 			b.padIDs(int(b.count))
 		}
 		c = *b.conditions
+		c.OnlyHere = c.OnlyHere && cn.welcome.Features&wire.FeatureScattered != 0
 	}
 	if p.gaps && b.first > p.follows {
 		c.Skipped = b.first - p.follows

@@ -91,7 +91,8 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 // part is the answer to one FETCH.
 type part struct {
 	wire.RecordsHeader
-	runs []byte
+	runs      []byte
+	scattered bool // see wire.NextScattered
 }
 
 // read calls fetch until it succeeds, or fails with an error that a retry cannot cure.
@@ -226,6 +227,9 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 	}
 	if p.Stream != m.Stream || p.Partition != m.Partition {
 		return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
+	}
+	if m.Latest > 0 && p.Next == wire.NextScattered {
+		p.scattered, p.Next = true, p.HighWatermark
 	}
 	return p, nil
 }

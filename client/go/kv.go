@@ -29,17 +29,21 @@ var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too o
 //
 // Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other programs can read the
 // changes with Subscribe or with a Consumer.
+//
+// Kafka clients choose other partitions for keys. After one has written to a stream with several partitions, each call
+// asks all of them. The record that was stored last counts, and a change goes to the partition of that record. There, a
+// revision is not the offset, and it can fall if the key moves again.
 type KV struct {
 	c       *Client
 	name    string
-	checked atomic.Uint64 // id of the stream that is known to keep the newest records of each key
+	checked atomic.Pointer[stream] // the stream that is known to keep the newest records of each key
 }
 
 // KVEntry is one value of a key, or its deletion.
 type KVEntry struct {
 	Key      string
 	Value    []byte
-	Revision uint64 // grows with each change of the key, but not by one
+	Revision uint64 // grows with each change of the key, but not by one; see KV for keys of Kafka clients
 	Time     time.Time
 	Deleted  bool // the key was deleted, and has no value
 }
@@ -104,6 +108,9 @@ func (kv *KV) publish(ctx context.Context, m Message) (revision uint64, err erro
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
 	}
+	if st := kv.scattered(); st != nil {
+		return kv.putScattered(ctx, st, m)
+	}
 	ack, err := kv.c.Publish(ctx, m)
 	return ack.Offset, err
 }
@@ -143,6 +150,10 @@ func (kv *KV) putIf(ctx context.Context, m Message, t terms, may func(newest *KV
 		return 0, err
 	}
 	for attempt := 0; ; attempt++ {
+		if st := kv.scattered(); st != nil {
+			return kv.putScatteredIf(ctx, st, m, may)
+		}
+		t.onlyHere = true
 		ack, err := kv.c.publishAndWait(ctx, &m, &t)
 		refusal, refused := errors.AsType[*Error](err)
 		switch {
@@ -221,30 +232,43 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, en
 		if err != nil {
 			return nil, 0, err
 		}
-		all, end, err := kv.pages(ctx, st, wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: key})
+		var found []placedEntry
+		if !st.scattered.Load() {
+			found, end, err = kv.pages(ctx, st, p.partition, key, n)
+		}
+		if st.scattered.Load() { // that answer may have said so
+			found, _, err = kv.everywhere(ctx, st, key, n)
+		}
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue
+		}
+		for _, e := range found[max(len(found)-int(n), 0):] {
+			all = append(all, e.KVEntry)
 		}
 		return all, end, err
 	}
 }
 
-// pages reads the entries that m asks for. If they do not fit into a frame, the node sends the newest first.
-func (kv *KV) pages(ctx context.Context, st *stream, m wire.Fetch) (all []KVEntry, end uint64, err error) {
+// pages reads up to n entries of a key in one partition. If they do not fit into a frame, the node sends the newest first.
+func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key string, n uint32) (all []placedEntry, end uint64, err error) {
+	m := wire.Fetch{Stream: st.id, Partition: partition, Read: wire.ReadLinearizable, Latest: n, Key: key}
 	for {
 		got, err := kv.c.read(ctx, st, &m)
 		if err != nil {
 			return nil, 0, err
 		}
-		kv.checked.Store(st.id)
+		if kv.checked.Store(st); got.scattered {
+			st.scattered.Store(true)
+		}
 		records, err := got.decode(st, 0)
 		if err != nil {
 			return nil, 0, err
 		}
-		var page []KVEntry
+		var page []placedEntry
 		for i := range records.Records {
-			page = append(page, entryOf(&records.Records[i]))
+			r := &records.Records[i]
+			page = append(page, placedEntry{st.entryOf(r), st.versionOf(r)})
 		}
 		if all = append(page, all...); m.Below == 0 {
 			end = got.HighWatermark
@@ -271,7 +295,7 @@ func (kv *KV) stream(ctx context.Context) (*stream, error) {
 // check returns an error if the key is empty, or if the stream does not keep the newest records of each key. Only the first call asks a node.
 func (kv *KV) check(ctx context.Context, key string) error {
 	if key != "" {
-		if st, err := kv.stream(ctx); err != nil || st.id == kv.checked.Load() {
+		if st, err := kv.stream(ctx); err != nil || st == kv.checked.Load() {
 			return err
 		}
 	}
@@ -299,7 +323,7 @@ func (kv *KV) Keys(ctx context.Context) ([]string, error) {
 }
 
 func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
-	keys := make(map[string]struct{})
+	keys := make(map[string]keyVersion)
 	for partition := range *st.producers.Load() {
 		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable, Filter: kv.name, Newest: true, KeysOnly: true}
 		for more := true; more; {
@@ -312,17 +336,19 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 				return nil, err
 			}
 			for i := range records.Records {
-				switch r := &records.Records[i]; {
-				case string(r.Subject) != kv.name: // an older node sends all subjects
-				case deletes(r):
-					delete(keys, string(r.Key))
-				case len(r.Key) > 0:
-					keys[string(r.Key)] = struct{}{}
+				r := &records.Records[i]
+				if string(r.Subject) != kv.name || len(r.Key) == 0 { // an older node sends all subjects
+					continue
+				}
+				v := st.versionOf(r)
+				if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
+					keys[string(r.Key)] = v
 				}
 			}
 			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
 		}
 	}
+	maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
 	return slices.Sorted(maps.Keys(keys)), nil
 }
 
@@ -348,14 +374,16 @@ func (kv *KV) WatchKeys(ctx context.Context, keys []string) iter.Seq2[KVEntry, e
 
 func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KVEntry, error] {
 	return func(yield func(KVEntry, error) bool) {
-		sub, err := kv.subscribe(ctx)
+		st, sub, err := kv.subscribe(ctx)
 		if err != nil {
 			yield(KVEntry{}, err)
 			return
 		}
 		defer sub.Close()
 		expiring := newExpiries()
-		present, err := presentValues(ctx, sub, wanted, expiring)
+		order := &keyOrder{stream: st, wanted: wanted, recent: make(map[string]keyVersion)}
+		present, err := presentValues(ctx, sub, order, expiring)
+		order.live = true
 		if err != nil {
 			yield(KVEntry{}, err)
 			return
@@ -365,7 +393,7 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 				return
 			}
 		}
-		for changes(ctx, sub, wanted, expiring, yield) {
+		for changes(ctx, sub, order, expiring, yield) {
 			if deletion, ok := expiring.take(ctx, kv); ok && !yield(deletion, nil) {
 				return
 			}
@@ -374,7 +402,7 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 }
 
 // changes yields the wanted records of a subscription, until a value may have expired. It reports whether the watch goes on.
-func changes(ctx context.Context, sub *Subscription, wanted func(*Record) bool, expiring *expiries, yield func(KVEntry, error) bool) (more bool) {
+func changes(ctx context.Context, sub *Subscription, order *keyOrder, expiring *expiries, yield func(KVEntry, error) bool) (more bool) {
 	waiting, cancel := expiring.untilNext(ctx)
 	defer cancel()
 	for rec, err := range sub.All(waiting) {
@@ -385,9 +413,10 @@ func changes(ctx context.Context, sub *Subscription, wanted func(*Record) bool, 
 			if !yield(KVEntry{}, err) {
 				return false
 			}
-		case wanted(&rec):
-			first := expiring.note(&rec)
-			if more := yield(entryOf(&rec), nil); first || !more {
+		case order.takes(&rec):
+			e := order.stream.entryOf(&rec)
+			first := expiring.note(&rec, e.Revision)
+			if more := yield(e, nil); first || !more {
 				return more
 			}
 		}
@@ -396,17 +425,18 @@ func changes(ctx context.Context, sub *Subscription, wanted func(*Record) bool, 
 }
 
 // presentValues reads what a subscription has now, and returns the value of each wanted key.
-func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) bool, expiring *expiries) (map[string]KVEntry, error) {
+func presentValues(ctx context.Context, sub *Subscription, order *keyOrder, expiring *expiries) (map[string]KVEntry, error) {
 	present := make(map[string]KVEntry)
 	for rec, err := range sub.CatchUp(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		if !wanted(&rec) {
+		if !order.takes(&rec) {
 			continue
 		}
-		expiring.note(&rec)
-		if e := entryOf(&rec); e.Deleted {
+		e := order.stream.entryOf(&rec)
+		expiring.note(&rec, e.Revision)
+		if e.Deleted {
 			delete(present, e.Key)
 		} else {
 			present[e.Key] = e
@@ -415,15 +445,18 @@ func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) 
 	return present, nil
 }
 
-func (kv *KV) subscribe(ctx context.Context) (*Subscription, error) {
-	if _, err := kv.stream(ctx); err != nil {
-		return nil, err
+func (kv *KV) subscribe(ctx context.Context) (*stream, *Subscription, error) {
+	st, err := kv.stream(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
-	return kv.c.Subscribe(ctx, kv.name, FromFirst())
+	sub, err := kv.c.Subscribe(ctx, kv.name, FromFirst())
+	return st, sub, err
 }
 
-func entryOf(r *Record) KVEntry {
-	return KVEntry{Key: string(r.Key), Value: bytes.Clone(r.Value), Revision: r.Offset, Time: r.Time(), Deleted: deletes(r)}
+func (st *stream) entryOf(r *Record) KVEntry {
+	return KVEntry{Key: string(r.Key), Value: bytes.Clone(r.Value), Revision: st.revision(r.Key, r.Partition, r.Offset),
+		Time: r.Time(), Deleted: deletes(r)}
 }
 
 // deletes reports whether a record deletes its key.

@@ -54,7 +54,7 @@ func (x *expiries) Pop() any {
 }
 
 // note takes the next record of a key. It reports whether that expires before all others.
-func (x *expiries) note(r *Record) (first bool) {
+func (x *expiries) note(r *Record, revision uint64) (first bool) {
 	x.stored[r.Partition] = r.Stored()
 	if e := x.byKey[string(r.Key)]; e != nil {
 		heap.Remove(x, e.index)
@@ -65,7 +65,7 @@ func (x *expiries) note(r *Record) (first bool) {
 	ttl := time.Duration(r.raw.TTL()) * time.Millisecond
 	at := r.Stored().Add(ttl)
 	left := min(time.Until(at), ttl) // the clock of this machine may be behind
-	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: r.Offset, Time: at, Deleted: true}, partition: r.Partition,
+	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: revision, Time: at, Deleted: true}, partition: r.Partition,
 		due: time.Now().Add(left + expiryPause)}
 	heap.Push(x, e)
 	return e.index == 0
@@ -93,6 +93,9 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 	asking, cancel := context.WithTimeout(ctx, expiryPatience)
 	defer cancel()
 	newest, _, err := kv.newest(asking, e.deletion.Key)
+	if newest != nil && newest.Deleted && newest.Revision == e.deletion.Revision { // as a node tells it if keys are scattered
+		return e.deletion, true
+	}
 	if err == nil && newest != nil && newest.Revision == e.deletion.Revision { // the clock of this machine is ahead
 		e.due = time.Now().Add(10 * expiryPause)
 		heap.Push(x, e)

@@ -276,7 +276,7 @@ func (p *producer) sendLocked() (queued bool) {
 		if !b.wasSent {
 			p.prepareLocked(b)
 		}
-		conditions := p.conditionsLocked(b)
+		conditions := p.conditionsLocked(b, s.cn)
 		b.extra = len(conditions)
 		if !s.cn.admit(p, b.size()) {
 			p.waitsForRoom = true

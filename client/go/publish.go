@@ -95,7 +95,11 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 		if err := c.budget.acquire(ctx, cost, 1); err != nil {
 			return err
 		}
-		err = p.append(m, t, cost, w, done)
+		left := t
+		if t != nil && t.in != nil {
+			p, left = t.place(p)
+		}
+		err = p.append(m, left, cost, w, done)
 		if err == nil {
 			return nil
 		}

@@ -53,6 +53,8 @@ type stream struct {
 	created  atomic.Int64  // Unix ms; it rises if a restored stream gets the same id
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
+	scattered atomic.Bool // a node has said that keys may be in any partition
+
 	mu         sync.Mutex
 	mapVersion uint64
 	places     []place                     // by partition

@@ -41,20 +41,24 @@ const (
 type Conditions struct {
 	Skipped  uint64       // how many sequences directly before the batch the producer has given up
 	AtOffset bool         // bit 1: the first record must get exactly Offset
-	Key      KeyCondition // the other bits; 0: none; not together with AtOffset
+	Key      KeyCondition // bit 2 or 4; 0: none; not together with AtOffset
+	OnlyHere bool         // bit 8, with Key: the keys of the stream must not be scattered (FeatureScattered)
 	Offset   uint64       // 0 without AtOffset and KeyAt
 	// IDs has the ID of each record, one after the other. It is empty if no record has one. At most MaxIDs. The node stores no batch with an
 	// ID that the partition remembers, and answers with DUPLICATES.
 	IDs []byte
 }
 
-const conditionAtOffset = 1
+const conditionAtOffset, conditionOnlyHere = 1, 8
 
 // AppendTo appends the encoded conditions to the batch dst.
 func (c *Conditions) AppendTo(dst []byte) []byte {
 	bits := byte(c.Key)
 	if c.AtOffset {
 		bits |= conditionAtOffset
+	}
+	if c.OnlyHere {
+		bits |= conditionOnlyHere
 	}
 	dst = binary.AppendUvarint(append(dst, bits), c.Skipped)
 	return append(binary.AppendUvarint(dst, c.Offset), c.IDs...)
@@ -88,7 +92,7 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 		c.AtOffset = bits == conditionAtOffset
 		bits &^= conditionAtOffset
 	} else {
-		c.Key = KeyCondition(bits)
+		c.Key, c.OnlyHere = KeyCondition(bits&^conditionOnlyHere), bits&conditionOnlyHere != 0
 	}
 	c.Skipped = d.uvarint("skipped")
 	c.Offset = d.uvarint("offset")

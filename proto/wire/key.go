@@ -23,3 +23,7 @@ func (r *Record) hasEmptyKey() bool {
 	}
 	return false
 }
+
+// NextScattered is RecordsHeader.Next in the answer to a FETCH for a key, if the stream may have keys in other partitions
+// than PartitionOf says (FeatureScattered).
+const NextScattered uint64 = 1<<64 - 1

@@ -32,7 +32,7 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 	case !conditional && (p.part.Latest == nil || !p.part.Raft.TracksKeys()):
 		return nil, nil
 	}
-	w.keys = raft.Keys{Records: w.keys.Records[:0]}
+	w.keys = raft.Keys{Records: w.keys.Records[:0], Scattered: conditional && p.part.Scattered()}
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		key, subject := latest.KeyOf(&rec)

@@ -58,6 +58,7 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	if err := cmp.Or(meter.Await(ctx, quota.Store, nil), meter.MayStore()); err != nil {
 		return 0, err
 	}
+	mayScatter, strays := replica.MayScatter(st) && st.Restoring, false
 	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
@@ -65,9 +66,17 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
 			err = en.AllRead(cluster.FormatDelays)
 		}
+		if err == nil && mayScatter && !strays {
+			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
+		}
 		return err
 	}); err != nil {
 		return 0, err
+	}
+	if strays {
+		if err := en.scatter(ctx, st); err != nil {
+			return 0, err
+		}
 	}
 	end, err := en.restoreHere(ctx, &r) // not through OnceAtLeader, which would encode the records
 	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {

@@ -35,6 +35,7 @@ const (
 	AskRedrive      Question = 20 // admin.Redrive; what the node has published again
 	AskRestore      Question = 25 // admin.Restore; where the partition ends
 	AskStoreDropped Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
+	AskValues       Question = 29 // a partition and digests of keys; those that have a value in other partitions
 	AskPulse        Question = 30 // nothing; the node's figures for the console
 	AskPastPulse    Question = 31 // nothing; the node's earlier figures for the console
 	AskPastSums     Question = 32 // console.Series; the node's earlier shares of it

@@ -143,14 +143,15 @@ func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
 	return slices.Clone(room.left), err
 }
 
-// unerase takes the records of unfinished erasures out of a run with one batch.
-func (v *view) unerase(run *wire.Run) error {
-	if v.erased == nil {
+// ofKeys applies the view to a run of latest.Keeper, which has one batch. It has expired records only if the keys are
+// scattered.
+func (v *view) ofKeys(run *wire.Run, scattered bool) error {
+	if v.erased == nil && (v.now == 0 || !scattered) {
 		return nil
 	}
 	b, err := wire.ParseBatch(run.Batches)
 	if err == nil {
-		run.Batches, err = (&view{erased: v.erased}).batch(&b, run.Base, int64(run.Time))
+		run.Batches, err = v.batch(&b, run.Base, int64(run.Time))
 	}
 	return err
 }

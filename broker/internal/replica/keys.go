@@ -61,7 +61,7 @@ func (p *Partition) History(key []byte, subject string, count int, below uint64,
 	stored, older, err := p.Latest.GetPage(key, subject, count, storage.Offset(below), maxBytes)
 	for i := 0; i < len(stored) && err == nil; i++ {
 		run := *stored[i] // others may have it from the cache
-		if err = v.unerase(&run); len(run.Batches) > 0 {
+		if err = v.ofKeys(&run, p.Scattered()); len(run.Batches) > 0 {
 			runs = append(runs, &run)
 		}
 	}
@@ -73,7 +73,8 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 	if p.returned() || p.Erasures.Unfinished() {
 		return nil, false
 	}
-	return p.Latest.GetCached(key, subject, count)
+	runs, ok = p.Latest.GetCached(key, subject, count)
+	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered())
 }
 
 // Newest is latest.Keeper.List.
@@ -86,7 +87,7 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 	v := p.viewFrom(from)
 	runs, end, top, err := p.Latest.List(storage.Offset(from), what)
 	for i := 0; i < len(runs) && err == nil; i++ {
-		err = v.unerase(&runs[i])
+		err = v.ofKeys(&runs[i], p.Scattered())
 	}
 	runs = slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 || r.Base >= limit })
 	return runs, min(uint64(end), limit), uint64(top), p.keysError(from, err)

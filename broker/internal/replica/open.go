@@ -347,8 +347,9 @@ const latestMemory = 32 << 20
 
 // newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
-	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.ExpiryTime, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
+	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince,
+		Elsewhere: p.valuesElsewhere,
 		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {
 			ctx, cancel := context.WithTimeout(rs.Ctx, fetchRecordsTime)
 			defer cancel()

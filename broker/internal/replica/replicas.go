@@ -48,6 +48,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	peer.Handle(rs.peers, peer.AskVerified, rs.answerVerified)
 	peer.Handle(rs.peers, peer.AskErased, rs.answerErased)
 	peer.Handle(rs.peers, peer.AskDeletions, rs.answerDeletions)
+	peer.Handle(rs.peers, peer.AskValues, rs.answerValues)
 	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)
 	peer.Handle(rs.peers, peer.AskChunks, rs.answerChunks)
 	peer.Handle(rs.peers, peer.AskCandidate, rs.answerCandidate)

@@ -179,6 +179,9 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 	if err != nil {
 		return err
 	}
+	if err := p.caller.ChoosesPartitions(p.ctx, st); err != nil {
+		return err
+	}
 	s.producer.Kafka = true
 	now := p.door.Config().Clock().UnixMilli()
 	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {

@@ -70,6 +70,9 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 	if s.features&wire.FeatureHistory != 0 {
 		h.First = next
 	}
+	if s.features&wire.FeatureScattered != 0 && p.Scattered() {
+		h.Next = wire.NextScattered
+	}
 	out, at := wire.BeginRecords(s.output(), corr, &h)
 	for _, run := range runs {
 		out = s.appendRun(out, run)

@@ -1,0 +1,77 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// ChoosesPartitions prepares a stream for a client that may put a key in any partition; see replica.ScatteredNote. The
+// first call for a KV bucket waits for the catalog.
+func (c *Caller) ChoosesPartitions(ctx context.Context, st *cluster.Stream) error {
+	if !replica.MayScatter(st) || st.Sealed || !c.Could(auth.Publish, "", st.Name) { // the gate then refuses all keys
+		return nil
+	}
+	return c.engine.scatter(ctx, st)
+}
+
+func (en *Engine) scatter(ctx context.Context, st *cluster.Stream) error {
+	_, err := en.Note(ctx, st.Name, cluster.Notes{replica.ScatteredNote: "yes"})
+	return err
+}
+
+// strayInterval is how often the node looks for partitions that it has to search for stray keys.
+const strayInterval = 2 * time.Second
+
+// straySearch is how far the search of one partition has come.
+type straySearch struct {
+	next uint64
+	done bool
+}
+
+// FindStrayKeys gives replica.ScatteredNote to the buckets in which nodes before cluster.FormatKafka have stored keys
+// for Kafka clients. It reads each partition that this node leads once, and runs until the node stops.
+func (en *Engine) FindStrayKeys() {
+	en.LowerPriority()
+	var searches map[uint64]straySearch // by group
+	for range en.Every(strayInterval) {
+		next := make(map[uint64]straySearch)
+		for _, p := range en.replicas.Partitions.All() {
+			if s := searches[p.Group]; replica.MayScatter(p.Stream()) {
+				if !s.done && p.Leads() {
+					s = en.searchStrays(p, s.next)
+				}
+				next[p.Group] = s
+			}
+		}
+		searches = next
+	}
+}
+
+// searchStrays reads a partition from an offset on. After a failure, the result says where to try again.
+func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
+	upgraded := en.Catalog.State().AllRead(cluster.FormatKafka) == nil
+	st, pause := p.Stream(), en.HalfTime()
+	reader := p.Survey(max(from, p.Start()), true)
+	defer reader.Close()
+	for high := p.High(); reader.Position() < high; {
+		at, found := reader.Position(), false
+		chunk, err := reader.Next(high, replica.ChunkBytes)
+		if err == nil {
+			err = chunk.Records(func(r *replica.Record) { found = found || replica.Stray(st, p.Number, r.Record) })
+		}
+		if found {
+			ctx, cancel := context.WithTimeout(en.Ctx, replica.ConfirmTime)
+			err = en.scatter(ctx, st)
+			cancel()
+			return straySearch{at, err == nil}
+		}
+		if err != nil || pause(0) != nil {
+			return straySearch{next: at}
+		}
+	}
+	return straySearch{reader.Position(), upgraded}
+}

@@ -1,0 +1,172 @@
+package kafka_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// bucket is a KV bucket with four partitions, for native and Kafka clients.
+type bucket struct {
+	t     *testing.T
+	n     *node.Node
+	st    *cluster.Stream
+	ahead atomic.Int64 // of the node's clock
+}
+
+func newBucket(t *testing.T, restoring bool) *bucket {
+	b := &bucket{t: t}
+	b.n = loneNode(t, func(c *env.Config) {
+		c.Clock = func() time.Time { return time.Now().Add(time.Duration(b.ahead.Load())) }
+	})
+	b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 3, Restoring: restoring})
+	return b
+}
+
+func (b *bucket) must(err error) {
+	b.t.Helper()
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *bucket) connect() *client.KV {
+	c, err := client.Connect(b.t.Context(), b.n.Address)
+	b.must(err)
+	b.t.Cleanup(func() { _ = c.Close() })
+	return c.KV("users")
+}
+
+// beside returns the partition that is shift after the one of native clients.
+func beside(key string, shift uint32) uint32 {
+	return (wire.PartitionOf("", []byte(key), 4) + shift) % 4
+}
+
+// produce stores a record in a millisecond of its own.
+func (b *bucket) produce(shift uint32, r kmsg.Record) {
+	b.t.Helper()
+	b.ahead.Add(int64(time.Millisecond))
+	req := produceRequest("users", sealed(batchOf(r)))
+	req.Topics[0].Partitions[0].Partition = int32(beside(string(r.Key), shift))
+	told := askRaw[*kmsg.ProduceResponse](dialRaw(b.t, b.n), req).Topics[0].Partitions[0]
+	wantCode(b.t, told.ErrorCode, told.ErrorMessage, nil, "")
+	b.ahead.Add(int64(time.Millisecond))
+}
+
+// has checks the value of the key "k" with Get, Keys and Watch. "" is no value; then a later key must have one.
+func (b *bucket) has(want string) (revision uint64) {
+	b.t.Helper()
+	kv, ctx := b.connect(), nodetest.Short(b.t)
+	e, err := kv.Get(ctx, "k")
+	if string(e.Value) != want || errors.Is(err, client.ErrUnknownKey) != (want == "") {
+		b.t.Fatalf("Get: %q, %v; want %q", e.Value, err, want)
+	}
+	if keys, err := kv.Keys(ctx); err != nil || slices.Contains(keys, "k") != (want != "") {
+		b.t.Fatalf("Keys: %q, %v; want the value %q", keys, err, want)
+	}
+	for first, err := range kv.Watch(ctx) {
+		if err != nil || (first.Key == "k") != (want != "") || want != "" && first.Revision != e.Revision {
+			b.t.Fatalf("Watch: %+v, %v; want %+v", first, err, e)
+		}
+		break
+	}
+	return e.Revision
+}
+
+func TestKeyOfBothProtocols(t *testing.T) {
+	b, ctx := newBucket(t, false), t.Context()
+	kv := b.connect()
+	first, err := kv.Put(ctx, "k", []byte("native"))
+	b.must(err)
+	if nodetest.ReplicaOn(t, b.n, b.st).Scattered() {
+		t.Fatal("a native bucket is scattered")
+	}
+	b.produce(1, keyed("k", "kafka")) // at the same offset
+	b.produce(1, keyed("z", "last"))
+	if _, err := kv.Update(ctx, "k", []byte("lost"), first); !errors.Is(err, client.ErrKeyChanged) {
+		t.Fatalf("Update of a replaced value: %v", err)
+	}
+	if _, err := kv.Create(ctx, "z", nil); !errors.Is(err, client.ErrKeyChanged) {
+		t.Fatalf("Create of a key that has a value: %v", err)
+	}
+	var racing sync.WaitGroup
+	var won atomic.Uint64
+	revision := b.has("kafka")
+	for range 8 {
+		racing.Go(func() {
+			if next, err := kv.Update(ctx, "k", []byte("updated"), revision); err == nil {
+				won.Add(next)
+			}
+		})
+	}
+	if racing.Wait(); b.has("updated") != won.Load() {
+		t.Fatal("exactly one Update must succeed")
+	}
+	if all, err := kv.History(ctx, "k"); err != nil || len(all) != 3 || all[0].Revision != first {
+		t.Fatalf("History: %+v, %v", all, err)
+	}
+	for shift := range uint32(4) {
+		b.produce(shift, keyed("k", fmt.Sprint(shift)))
+		b.has(fmt.Sprint(shift))
+		b.produce(shift+3, kmsg.Record{Key: []byte("k")})
+		b.has("")
+	}
+	_, err = kv.Create(ctx, "k", []byte("created"))
+	b.must(err)
+	b.has("created")
+	_, err = kv.Put(ctx, "k", []byte("brief"), client.TTL(time.Millisecond))
+	b.must(err)
+	b.ahead.Add(int64(2 * time.Millisecond))
+	b.has("")
+
+	b.produce(1, keyed("k", "again"))
+	b.must(kv.Delete(ctx, "k"))
+	b.has("")
+	for _, p := range b.n.Replicas.Partitions.All() {
+		if runs, _, _ := p.History([]byte("k"), "", 1, 0, 1<<20); len(replica.FirstRecord(runs[0].Batches).Value) > 0 {
+			t.Errorf("%v still has a value", p)
+		}
+	}
+	_, err = nodetest.Operator(b.n).Erase(ctx, admin.Erase{ID: "e", Stream: b.st.ID, Key: []byte("k")})
+	b.must(err)
+	if all, err := kv.History(ctx, "k"); err != nil || len(all) > 0 {
+		t.Fatalf("History after the erasure: %+v, %v", all, err)
+	}
+	_, err = kv.Create(ctx, "k", []byte("new"))
+	b.must(err)
+	b.has("new")
+}
+
+func TestKeyFromBeforeTheUpgrade(t *testing.T) {
+	b := newBucket(t, false)
+	b.produce(1, keyed("k", "old"))
+	_, err := b.n.Engine.Note(t.Context(), "users", cluster.Notes{replica.ScatteredNote: ""})
+	b.must(err)
+	nodetest.StopNode(t, b.n)
+	b.n = nodetest.StartNode(t, b.n.Disk.Data.Dir, withDoor)
+	nodetest.Eventually(t, "the node finds the key", nodetest.ReplicaOn(t, b.n, b.st).Scattered)
+	b.has("old")
+}
+
+func TestRestoredKey(t *testing.T) {
+	b := newBucket(t, true)
+	run := wire.Run{Epoch: 1, Time: 1000, Batches: nodetest.Batch(t, 0, nodetest.Message{Subject: "users", Key: "k", Value: "copy"})}
+	_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", 2), Runs: run.AppendTo(nil)})
+	b.must(err)
+	b.has("copy")
+}

@@ -1,0 +1,91 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ScatteredNote names the note of a KV bucket whose keys may be in other partitions than wire.PartitionOf says, because
+// Kafka clients choose partitions in their own ways. Readers of a key then ask all partitions, and the record that was
+// stored last counts. The note is never removed.
+const ScatteredNote = "keys.scattered"
+
+// MayScatter reports whether a stream is a KV bucket with several partitions that lacks ScatteredNote.
+func MayScatter(st *cluster.Stream) bool {
+	return st.KeepLatest > 0 && len(st.Partitions) > 1 && st.Notes[ScatteredNote] == "" && st.MayHave(st.Name)
+}
+
+// Stray reports whether a native client would look for the key of a record in another partition.
+func Stray(st *cluster.Stream, partition uint32, r *wire.Record) bool {
+	return len(r.Key) > 0 && wire.PartitionOf("", r.Key, uint32(len(st.Partitions))) != partition
+}
+
+// Scattered reports whether the stream has ScatteredNote.
+func (p *Partition) Scattered() bool { return p.Stream().Notes[ScatteredNote] != "" }
+
+// hidesExpiredAt is latest.Config.Now. If keys are scattered, an expired value has to hide older ones in other
+// partitions. So the Keeper returns it, and the view makes it a tombstone.
+func (p *Partition) hidesExpiredAt() int64 {
+	if p.Scattered() {
+		return 0
+	}
+	return p.ExpiryTime()
+}
+
+// valuesRequest is the request of peer.AskValues.
+type valuesRequest struct {
+	Stream  uint64   `json:"stream"`
+	Except  uint32   `json:"except"` // the partition that asks
+	Digests [][]byte `json:"digests"`
+}
+
+// valuesAnswer is about the partitions that a node leads.
+type valuesAnswer struct {
+	Led   []uint32 `json:"led"`
+	Found [][]byte `json:"found"`
+}
+
+// valuesAtOnce is how many digests one request has.
+const valuesAtOnce = 4096
+
+// valuesElsewhere is latest.Config.Elsewhere.
+func (p *Partition) valuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
+	if !p.Scattered() {
+		return nil, nil
+	}
+	rs, st := p.replicas, p.Stream()
+	for some := range slices.Chunk(digests(), valuesAtOnce) {
+		ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
+		request, answered := valuesRequest{st.ID, p.Number, some}, map[uint32]bool{p.Number: true}
+		for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
+			found = append(found, r.Reply.Found...)
+			for _, number := range r.Reply.Led {
+				answered[number] = true
+			}
+		}
+		cancel()
+		if missing := len(st.Partitions) - len(answered); missing > 0 {
+			return nil, fmt.Errorf("the leaders of %d partitions do not answer", missing)
+		}
+	}
+	return found, nil
+}
+
+func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAnswer, err error) {
+	for key, p := range rs.Partitions.All() {
+		if key.Stream != r.Stream || p.Number == r.Except || p.Latest == nil || !p.Leads() {
+			continue
+		}
+		var found [][]byte
+		if found, r.Digests, err = p.Latest.Valued(r.Digests); err != nil {
+			return a, err
+		}
+		a.Led, a.Found = append(a.Led, p.Number), append(a.Found, found...)
+	}
+	return a, nil
+}

@@ -1,0 +1,108 @@
+package latest
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// held has the keys whose tombstones stay after their grace time, because they hide a value in another partition.
+type held struct {
+	keys   map[digest]bool
+	passes int // since the keys were asked for
+}
+
+// heldPasses is after how many passes the Keeper asks about held tombstones again.
+const heldPasses = 100
+
+// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others.
+func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
+	dir, err := k.advance()
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, d := range digests {
+		if all := dir.get(digestFrom(d)); len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart() {
+			with = append(with, d)
+		} else {
+			without = append(without, d)
+		}
+	}
+	return with, without, nil
+}
+
+func digestFrom(b []byte) (d digest) {
+	copy(d[:], b)
+	return d
+}
+
+// holdTombstones counts the tombstones below over that have to stay as live records. It asks the other partitions only if
+// the pass would rewrite a segment for its tombstones, or with them.
+func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offset) {
+	if k.cfg.Elsewhere == nil {
+		return
+	}
+	if k.held.passes++; k.held.passes > heldPasses {
+		k.held = held{}
+	}
+	trial := slices.Clone(parts)
+	k.held.count(dir, trial, over)
+	if choose(trial); k.dropsTombstones(trial) {
+		if found, err := k.cfg.Elsewhere(func() [][]byte { return dir.tombstones(over) }); err == nil {
+			k.held = held{keys: make(map[digest]bool, len(found))}
+			for _, d := range found {
+				k.held.keys[digestFrom(d)] = true
+			}
+			k.held.count(dir, parts, over)
+			return
+		}
+	}
+	for i, p := range parts {
+		parts[i].live, parts[i].expired = p.live+p.expired, 0
+	}
+}
+
+// dropsTombstones reports whether a pass would rewrite a segment with tombstones that may go.
+func (k *Keeper) dropsTombstones(parts []part) bool {
+	for from := 0; from < len(parts); {
+		to := group(parts, from, k.cfg.Room)
+		if slices.ContainsFunc(parts[from:to], func(p part) bool { return p.expired > 0 }) {
+			return true
+		}
+		from = max(to, from+1)
+	}
+	return false
+}
+
+// count moves the held tombstones from expired to live.
+func (h *held) count(dir *directory, parts []part, over storage.Offset) {
+	for key := range h.keys {
+		all := dir.get(key)
+		if len(all) == 0 || !all[0].deletion() || all[0].offset() >= over {
+			continue
+		}
+		i := sort.Search(len(parts), func(i int) bool { return parts[i].End > all[0].offset() })
+		if i < len(parts) && parts[i].expired > 0 {
+			parts[i].expired--
+			parts[i].live++
+		}
+	}
+}
+
+// tombstones returns the digests of the keys whose newest record is a tombstone below an offset.
+func (d *directory) tombstones(below storage.Offset) (digests [][]byte) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	n := 0
+	for key, p := range d.newest {
+		if p.deletion() && p.offset() < below {
+			digests = append(digests, slices.Clone(key[:]))
+		}
+		if n++; n%eachStep == 0 {
+			d.mu.RUnlock()
+			d.mu.RLock()
+		}
+	}
+	return digests
+}

@@ -1,0 +1,195 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
+type keyVersion struct {
+	stored    int64 // Unix ms; it never falls within a partition
+	offset    uint64
+	partition uint32
+	rank      uint32 // see stream.rank
+	deleted   bool
+}
+
+// placedEntry is an entry with its place in the stream.
+type placedEntry struct {
+	KVEntry
+	keyVersion
+}
+
+// rank is 0 for the partition that this client chooses for a key, and differs for all others. The higher rank wins
+// within a millisecond: a native client writes to its own partition only while it knows of no other.
+func (st *stream) rank(key []byte, partition uint32) uint32 {
+	if p, err := st.producer(st.name, key); err != nil || p.partition == partition {
+		return 0
+	}
+	return partition + 1
+}
+
+// revision tells equal offsets of different partitions apart. It stays below 2^53, for readers of JSON.
+func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
+	return uint64(st.rank(key, partition))<<40 + offset
+}
+
+func (st *stream) versionOf(r *Record) keyVersion {
+	return keyVersion{r.stored, r.Offset, r.Partition, st.rank(r.Key, r.Partition), deletes(r)}
+}
+
+func (v keyVersion) compare(w keyVersion) int {
+	return cmp.Or(cmp.Compare(v.stored, w.stored), cmp.Compare(v.rank, w.rank), cmp.Compare(v.offset, w.offset))
+}
+
+// replaces reports whether v is newer than a version that was read before it.
+func (v keyVersion) replaces(known keyVersion) bool {
+	return v.partition == known.partition || v.compare(known) > 0
+}
+
+// scattered returns the stream if its keys are known to be scattered, and otherwise nil. Call check first.
+func (kv *KV) scattered() *stream {
+	if st := kv.checked.Load(); st != nil && st.scattered.Load() && !st.deleted.Load() {
+		return st
+	}
+	return nil
+}
+
+// lookupsAtOnce is how many partitions one call asks at the same time.
+const lookupsAtOnce = 16
+
+// everywhere returns up to n entries of a key from each partition, the oldest first. next is where a change of the key
+// belongs: the partition of the newest entry, or that of the error; nil if there is neither.
+func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) (all []placedEntry, next *producer, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var (
+		asking sync.WaitGroup
+		failed sync.Once
+	)
+	producers := *st.producers.Load()
+	found := make([][]placedEntry, len(producers))
+	for first := range min(lookupsAtOnce, len(producers)) {
+		asking.Go(func() {
+			for i := first; i < len(producers); i += lookupsAtOnce {
+				var failure error
+				if found[i], _, failure = kv.pages(ctx, st, uint32(i), key, n); failure != nil {
+					failed.Do(func() { next, err = producers[i], failure })
+					cancel()
+					return
+				}
+			}
+		})
+	}
+	asking.Wait()
+	if all = slices.Concat(found...); err != nil || len(all) == 0 {
+		return nil, next, err
+	}
+	slices.SortFunc(all, func(a, b placedEntry) int { return a.compare(b.keyVersion) })
+	return all, producers[all[len(all)-1].partition], nil
+}
+
+// putScattered stores m after the newest record of its key. A tombstone also goes to the other partitions that have a
+// value, for Kafka consumers that read only one of them.
+func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision uint64, err error) {
+	all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
+	if errors.Is(err, ErrUnknownStream) { // another stream may have the name now
+		kv.c.topology.forget(st.id)
+		kv.checked.Store(nil)
+		return kv.publish(ctx, m)
+	}
+	if err != nil && !errors.Is(err, ErrDataLoss) { // a put makes the key usable again
+		return 0, err
+	}
+	deleting := len(m.Value) == 0 && slices.ContainsFunc(m.Headers, func(h Header) bool { return h.Name == deletedHeader })
+	for _, e := range all {
+		if deleting && !e.Deleted && e.partition != next.partition {
+			if _, err := kv.putIn(ctx, st, m, terms{in: (*st.producers.Load())[e.partition]}); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return kv.putIn(ctx, st, m, terms{in: next, id: wire.IDOf(m.ID)})
+}
+
+// putScatteredIf is putIf. The node checks the condition in the partition that has the newest record of the key.
+func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may func(*KVEntry) error) (revision uint64, err error) {
+	free := terms{key: wire.KeyFree}
+	for attempt := 0; ; attempt++ {
+		all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
+		if errors.Is(err, ErrUnknownStream) {
+			kv.c.topology.forget(st.id)
+		}
+		if err != nil {
+			return 0, err
+		}
+		t, newest := free, (*KVEntry)(nil)
+		if len(all) > 0 {
+			e := &all[len(all)-1]
+			t, newest = terms{key: wire.KeyAt, offset: e.offset, in: next}, &e.KVEntry
+		}
+		if err := may(newest); err != nil {
+			return 0, err
+		}
+		revision, err := kv.putIn(ctx, st, m, t)
+		refusal, refused := errors.AsType[*Error](err)
+		if !refused || refusal.Code != wire.CodeKeyChanged {
+			return revision, err
+		}
+		if free = (terms{key: wire.KeyFree}); newest == nil && refusal.Value > 0 { // an erased record may be in the way
+			free = terms{key: wire.KeyAt, offset: refusal.Value - 1}
+		}
+		if err := kv.c.sleep(ctx, attempt, 0); err != nil {
+			return 0, err
+		}
+	}
+}
+
+func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revision uint64, err error) {
+	if t.in == nil {
+		if t.in, err = st.producer(kv.name, m.Key); err != nil {
+			return 0, err
+		}
+	}
+	ack, err := kv.c.publishAndWait(ctx, &m, &t)
+	if err != nil {
+		return 0, err
+	}
+	return st.revision(m.Key, ack.Partition, ack.Offset), nil
+}
+
+// keyOrder chooses the records of a watch. Partitions arrive in any order, so a record may follow a newer one of its key.
+type keyOrder struct {
+	stream        *stream
+	wanted        func(*Record) bool
+	live          bool // the watch has the present values
+	recent, older map[string]keyVersion
+}
+
+// orderedKeys is how many of the last changed keys a live watch remembers at least.
+const orderedKeys = 1 << 16
+
+// takes reports whether a record is wanted, and is the newest of its key so far.
+func (o *keyOrder) takes(r *Record) bool {
+	if wanted := o.wanted(r); !wanted || len(*o.stream.producers.Load()) == 1 {
+		return wanted
+	}
+	known, is := o.recent[string(r.Key)]
+	if !is {
+		known, is = o.older[string(r.Key)]
+	}
+	v := o.stream.versionOf(r)
+	if is && !v.replaces(known) {
+		return false
+	}
+	if o.live && len(o.recent) >= orderedKeys {
+		o.older, o.recent = o.recent, make(map[string]keyVersion)
+	}
+	o.recent[string(r.Key)] = v
+	return true
+}
