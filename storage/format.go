@@ -9,6 +9,7 @@
 //	00000000000000000001.seg    a segment: entries in order; the last listed segment may be the active one
 //	00000000000000000001.idx    the sparse index of a sealed segment; the log rebuilds it if it is missing or bad
 //	00000000000000000001.hint   what the caller noted about a settled segment; missing or bad ones do no harm
+//	log.hint                    the same about the whole log
 //	00000000000000000002.snap   a snapshot, listed in the manifest; only the caller knows the format of its data
 //	*.tmp                       a file that is not committed yet; Open removes it
 //

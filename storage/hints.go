@@ -28,11 +28,14 @@ func (l *Log) SaveHints(id uint64, data []byte) error {
 	defer l.reading.Done()
 	defer s.release()
 	s.hinted.Store(true)
+	return l.writeHints(hintName(l.dir, id), id, data)
+}
+
+func (l *Log) writeHints(name string, id uint64, data []byte) error {
 	b := make([]byte, hintHead, hintHead+len(data))
 	binary.LittleEndian.PutUint64(b[envelopeBytes:], id)
 	b = append(b, data...)
 	sealEnvelope(b, magicHints)
-	name := hintName(l.dir, id)
 	_ = l.fs.Remove(name + tempSuffix)
 	f, err := l.fs.Create(name + tempSuffix)
 	if err != nil {
@@ -63,6 +66,43 @@ func (l *Log) Hints(id uint64) ([]byte, error) {
 		return nil, fmt.Errorf("%w: hints of segment %d", ErrNotFound, id)
 	}
 	return b[hintHead:], nil
+}
+
+// logHintsName is the file of SaveLogHints. Its segment ID is 0.
+const logHintsName = "log.hint"
+
+// SaveLogHints is SaveHints for data about the whole log. They stay until the next call, which must not run at the same
+// time. A call without data removes them durably.
+func (l *Log) SaveLogHints(data []byte) error {
+	if len(data) > MaxHintBytes {
+		return fmt.Errorf("%w: hints of %d bytes", ErrTooLarge, len(data))
+	}
+	l.mu.RLock()
+	if l.closed {
+		l.mu.RUnlock()
+		return ErrClosed
+	}
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	defer l.reading.Done()
+	name := join(l.dir, logHintsName)
+	if len(data) > 0 {
+		return l.writeHints(name, 0, data)
+	}
+	if err := l.fs.Remove(name); err != nil && !isMissing(err) {
+		return err
+	}
+	return l.fs.SyncDir(l.dir)
+}
+
+// LogHints returns what SaveLogHints stored, or nil if that is missing or corrupt.
+func (l *Log) LogHints() []byte {
+	name := join(l.dir, logHintsName)
+	b, err := readFile(l.fs, name, hintHead+MaxHintBytes)
+	if err != nil || len(b) < hintHead || openEnvelope(b, magicHints, name) != nil {
+		return nil
+	}
+	return b[hintHead:]
 }
 
 // holdSettled holds a settled segment. The caller releases it, and then calls l.reading.Done.

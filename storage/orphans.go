@@ -66,7 +66,7 @@ func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 // removeOrphans removes the log's files that the manifest does not list. A crash
 // before or after a commit leaves such files. Other files in the directory stay.
 func (l *Log) removeOrphans(names []string) {
-	listed := map[string]bool{manifestName: true}
+	listed := map[string]bool{manifestName: true, logHintsName: true}
 	for i := range l.manifest.segments {
 		id := l.manifest.segments[i].id
 		listed[segmentName(".", id)], listed[indexName(".", id)], listed[hintName(".", id)] = true, true, true

@@ -163,7 +163,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(rs.checkEnd(p, data, stable, log), rs.doubtOldMove(p, data, stable)); err != nil {
+	if err := errors.Join(rs.checkEnd(p, data, stable, log), rs.doubtOldMove(p, data, stable), p.loadTimestamps(data)); err != nil {
 		return nil, errors.Join(err, data.Close())
 	}
 	for _, found := range data.Recovered().Damaged {

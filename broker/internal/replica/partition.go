@@ -39,6 +39,7 @@ type Partition struct {
 	Attached  Attachment // its consumers
 	Erasures  Erasures
 	Tier      *tier.Partition // its records in the object store
+	Times     Timestamps
 
 	Latest   *latest.Keeper            // nil if the stream keeps all records of each key
 	lostKeys atomic.Pointer[ReadError] // what CheckKey last found lost

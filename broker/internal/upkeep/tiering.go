@@ -115,6 +115,9 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 		p.NoteDamage(err)
 		return err
 	}
+	if jb.Config().KafkaEnabled && jb.Catalog.State().AllRead(cluster.FormatKafka) == nil {
+		chunk.Newest = p.NewestTimestamp(uint64(chunk.First), uint64(chunk.End))
+	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)
 	defer cancel()
 	if err := tier.Store(ctx, jb.replicas.Tiering.Store, p.Tier.Object(&chunk), data); err != nil {

@@ -1,0 +1,169 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/timeindex"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Timestamps is the index of the records' own timestamps. Each replica builds one in the background, so that a write
+// does nothing for it, and a new leader has it.
+type Timestamps struct {
+	Scanned atomic.Int64 // bytes of the log that indexing and seeks have read
+
+	index timeindex.Index
+	mu    sync.Mutex // held by Partition.IndexTimestamps; guards the field below
+	due   int64      // Partition.Written from which there is enough to index
+}
+
+// indexInterval is how often the node indexes new records. Most are still in the page cache then.
+const indexInterval = 5 * time.Second
+
+// loadTimestamps reads the saved index. It must run before the log grows.
+func (p *Partition) loadTimestamps(log *storage.Log) error {
+	if b := log.LogHints(); b != nil && !p.Times.index.Load(b, uint64(p.opened.Generation), uint64(log.Bounds().End)) {
+		return log.SaveLogHints(nil)
+	}
+	return nil
+}
+
+// IndexTimestamps keeps the indexes of all replicas up to date, until the node stops.
+func (rs *Replicas) IndexTimestamps() {
+	rs.LowerPriority()
+	for range rs.Every(indexInterval) {
+		for _, p := range rs.Partitions.All() {
+			if err := p.IndexTimestamps(); err != nil {
+				rs.Log.Debug("timestamps are indexed later", zap.Stringer("partition", p), zap.Error(err))
+			}
+		}
+	}
+}
+
+// IndexTimestamps indexes the records on this disk, and saves the index. It ends after indexInterval, so that a long log
+// does not hold up the others.
+func (p *Partition) IndexTimestamps() (err error) {
+	rs, t := p.replicas, &p.Times
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if written := p.Written.Load(); written >= t.due {
+		ctx, cancel := context.WithTimeout(rs.Ctx, indexInterval)
+		defer cancel()
+		high := p.High()
+		complete := high >= uint64(p.Raft.Log().Bounds().End) // a replica that starts may not know yet what is committed
+		_, err = t.index.Cover(ctx, measurer{part: p, pause: rs.HalfTime()}, uint64(p.Raft.LocalStart()), high)
+		if err == nil && complete {
+			t.due = written + timeindex.SpanBytes
+		}
+		t.index.Trim(p.Start())
+	}
+	if rs.disk.Space.Full.Load() {
+		return err
+	}
+	if b := t.index.Unsaved(uint64(p.opened.Generation)); b != nil {
+		err = errors.Join(err, p.Raft.Log().SaveLogHints(b))
+	}
+	return err
+}
+
+// NewestTimestamp returns tier.Chunk.Newest for offsets that are still on this disk.
+func (p *Partition) NewestTimestamp(from, limit uint64) int64 {
+	newest, err := p.Times.index.Cover(p.replicas.Ctx, measurer{part: p}, from, limit)
+	if err != nil || newest == timeindex.Unknown {
+		return 0
+	}
+	return max(newest, 1)
+}
+
+// Stamped is the offset of a record with its own timestamp, in Unix ms.
+type Stamped struct {
+	Offset uint64
+	Time   int64
+}
+
+// FindTimestamp returns the first record that readers get whose own timestamp is ms or later, or nil. It passes over
+// lost records. Errors: those of Reader.Next and of ctx.
+func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped, err error) {
+	for from, high := p.Start(), p.High(); from < high && found == nil; {
+		limit := high
+		if c := p.Tier.State().Find(storage.Offset(from)); c != nil {
+			if limit = min(high, uint64(c.End)); c.Newest != 0 && c.Newest < ms {
+				from = limit
+				continue
+			}
+		}
+		err = p.Times.index.Search(ctx, measurer{part: p}, from, limit, ms, func(s timeindex.Span) (done bool, err error) {
+			found, err = p.firstSince(s, ms)
+			return found != nil, err
+		})
+		if gap := Unread(err); gap.Final() && gap.End > from {
+			limit = gap.End
+		} else if err != nil {
+			return nil, err
+		}
+		from = limit
+	}
+	return found, nil
+}
+
+// firstSince does what FindTimestamp does, by reading one span.
+func (p *Partition) firstSince(s timeindex.Span, ms int64) (found *Stamped, err error) {
+	reader := p.Reader(s.Start)
+	defer reader.Close()
+	for found == nil && err == nil && reader.Position() < s.End {
+		var chunk Chunk
+		if chunk, err = reader.Next(s.End, ChunkBytes); err == nil {
+			err = chunk.While(func(r *Record) bool {
+				if r.Time >= ms {
+					found = &Stamped{r.Offset, r.Time}
+				}
+				return found == nil
+			})
+		}
+	}
+	p.Times.Scanned.Add(reader.Scanned())
+	return found, err
+}
+
+// measurer implements timeindex.Log. It also counts hidden records, so that the index does not depend on a clock.
+type measurer struct {
+	part  *Partition
+	pause func(bytes int64) error // may be nil
+}
+
+func (m measurer) Measure(from, limit uint64) (s timeindex.Span, err error) {
+	p := m.part
+	reader := p.Raft.Reader(storage.Offset(from))
+	defer reader.Close()
+	s = timeindex.Span{Start: from, End: from, Newest: timeindex.Empty}
+	for s.End < limit && s.Bytes < timeindex.SpanBytes {
+		entries, err := reader.Next(storage.Offset(limit), ChunkBytes)
+		if damage := p.NoteDamage(err); damage != nil && uint64(damage.End) > s.End {
+			s.End, s.Newest = min(uint64(damage.End), limit), timeindex.Unknown
+			break
+		}
+		for i := 0; i < len(entries) && err == nil; i++ {
+			s.Bytes += int64(len(entries[i].Payload))
+			err = raft.Records(entries[i], func(_ storage.Offset, r *wire.Record) { s.Newest = max(s.Newest, r.Time) })
+		}
+		if err != nil {
+			return s, p.ReadError(s.End, err)
+		}
+		if uint64(reader.Position()) <= s.End { // the log is being replaced by that of the leader
+			return s, p.NotLeader()
+		}
+		s.End = min(uint64(reader.Position()), limit)
+	}
+	if p.Times.Scanned.Add(s.Bytes); m.pause != nil {
+		err = m.pause(s.Bytes)
+	}
+	return s, err
+}
