@@ -93,7 +93,7 @@ func TestGapsAndBounds(t *testing.T) {
 		c.Clock = func() time.Time { return start.Add(time.Duration(ahead.Load()) * time.Second) }
 	})
 	c := dialRaw(t, n)
-	c.create("a", 1)
+	c.create("a", 1, "message.timestamp.type=LogAppendTime")
 	for i, key := range []string{"old", "gone", "gone", "kept", "gone", "gone"} {
 		ahead.Add(1)
 		c.stores("a", batchOf(kmsg.Record{Key: []byte(key), Value: fmt.Append(nil, i)}), int64(i))

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -21,6 +22,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)
 	defer cancel()
 	find := finder{conn: c}
+	var confirmed []*replica.Partition // for each partition of the request
 	for _, t := range req.Topics {
 		told := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, asked := range t.Partitions {
@@ -32,18 +34,25 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 			if err == nil {
 				err = p.Confirm(ctx)
 			}
-			if err == nil {
-				err = offsetAt(p, asked.Timestamp, &one)
-			}
-			one.ErrorCode = c.code(err)
+			one.ErrorCode, confirmed = c.code(err), append(confirmed, p)
 			told.Partitions = append(told.Partitions, one)
 		}
 		resp.Topics = append(resp.Topics, told)
 	}
+	seeking, stop := context.WithTimeout(c.ctx, env.RequestTimeout) // a retry continues with what is indexed by then
+	defer stop()
+	for i, t := range req.Topics {
+		for j, asked := range t.Partitions {
+			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
+				one.ErrorCode = c.code(offsetAt(seeking, confirmed[j], asked.Timestamp, one))
+			}
+		}
+		confirmed = confirmed[len(t.Partitions):]
+	}
 }
 
-// offsetAt finds an end of a partition, or the first record that the node has stored at a time or later. If there is none, it changes nothing.
-func offsetAt(p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
+// offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it changes nothing.
+func offsetAt(ctx context.Context, p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
 	switch {
 	case ms == latest:
 		told.Offset = int64(p.High())
@@ -53,7 +62,18 @@ func offsetAt(p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopi
 		return nil
 	case ms < 0:
 		return refused(kerr.UnsupportedVersion, "Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
+	case usesLogAppendTime(p.Stream()):
+		return storedSince(p, ms, told)
 	}
+	found, err := p.FindTimestamp(ctx, ms)
+	if found != nil {
+		told.Offset, told.Timestamp = int64(found.Offset), found.Time
+	}
+	return err
+}
+
+// storedSince is offsetAt by the log append time.
+func storedSince(p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
 	from, err := p.Resolve(wire.Start{From: wire.FromTime, Value: uint64(ms)})
 	if err != nil {
 		return err
