@@ -39,6 +39,9 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 		t.Fatalf("the key is not deleted: %v, %v", runs, err)
 	}
 
+	if err := p.NoteExpiry(); err != nil {
+		t.Fatal(err)
+	}
 	expiring := keyed("", "3")
 	expiring.Headers = []kmsg.Header{{Key: wire.TTLHeader, Value: []byte("1")}}
 	c.stores("counts", batchOf(expiring), 5)

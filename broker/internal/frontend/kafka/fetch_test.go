@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 func TestFetchLimits(t *testing.T) {
@@ -93,7 +94,7 @@ func TestGapsAndBounds(t *testing.T) {
 		c.Clock = func() time.Time { return start.Add(time.Duration(ahead.Load()) * time.Second) }
 	})
 	c := dialRaw(t, n)
-	c.create("a", 1, "message.timestamp.type=LogAppendTime")
+	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "a", Notes: cluster.Notes{"kafka.message.timestamp.type": "LogAppendTime"}})
 	for i, key := range []string{"old", "gone", "gone", "kept", "gone", "gone"} {
 		ahead.Add(1)
 		c.stores("a", batchOf(kmsg.Record{Key: []byte(key), Value: fmt.Append(nil, i)}), int64(i))

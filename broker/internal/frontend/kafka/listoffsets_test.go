@@ -69,6 +69,9 @@ func TestSeekByTimestamp(t *testing.T) {
 	n = nodetest.StartNode(t, dir, withDoor)
 	times.check(t, n, st)
 
+	if err := nodetest.ReplicaOn(t, n, st).NoteExpiry(); err != nil {
+		t.Fatal(err)
+	}
 	c, ttl := dialRaw(t, n), []kmsg.Header{{Key: wire.TTLHeader, Value: []byte("1")}}
 	c.stores("orders", batchOf(kmsg.Record{TimestampDelta64: 1e6, Headers: ttl}), 600)
 	nodetest.Eventually(t, "the record expires", func() bool { return len(c.fetch("orders", 600)) == 0 })
