@@ -144,14 +144,18 @@ func (kv *KV) Update(ctx context.Context, key string, value []byte, revision uin
 	})
 }
 
-// putIf stores a value if the newest record of its key is as t says. may returns nil for the same records.
-func (kv *KV) putIf(ctx context.Context, m Message, t terms, may func(newest *KVEntry) error) (revision uint64, err error) {
+// putIf stores a value if the newest record of its key is as given says. may returns nil for the same records.
+func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest *KVEntry) error) (revision uint64, err error) {
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
 	}
-	for attempt := 0; ; attempt++ {
+	for t, attempt := given, 0; ; attempt++ {
 		if st := kv.scattered(); st != nil {
-			return kv.putScatteredIf(ctx, st, m, may)
+			if revision, err := kv.putScatteredIf(ctx, st, m, may); !errors.Is(err, ErrUnknownStream) {
+				return revision, err
+			}
+			kv.forget(st)
+			return kv.putIf(ctx, m, given, may)
 		}
 		t.onlyHere = true
 		ack, err := kv.c.publishAndWait(ctx, &m, &t)

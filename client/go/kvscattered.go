@@ -60,6 +60,12 @@ func (kv *KV) scattered() *stream {
 	return nil
 }
 
+// forget drops a stream that was deleted. Another one may have its name.
+func (kv *KV) forget(st *stream) {
+	kv.c.topology.forget(st.id)
+	kv.checked.Store(nil)
+}
+
 // lookupsAtOnce is how many partitions one call asks at the same time.
 const lookupsAtOnce = 16
 
@@ -98,9 +104,8 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 // value, for Kafka consumers that read only one of them.
 func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision uint64, err error) {
 	all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
-	if errors.Is(err, ErrUnknownStream) { // another stream may have the name now
-		kv.c.topology.forget(st.id)
-		kv.checked.Store(nil)
+	if errors.Is(err, ErrUnknownStream) {
+		kv.forget(st)
 		return kv.publish(ctx, m)
 	}
 	if err != nil && !errors.Is(err, ErrDataLoss) { // a put makes the key usable again
@@ -122,9 +127,6 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 	free := terms{key: wire.KeyFree}
 	for attempt := 0; ; attempt++ {
 		all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
-		if errors.Is(err, ErrUnknownStream) {
-			kv.c.topology.forget(st.id)
-		}
 		if err != nil {
 			return 0, err
 		}

@@ -46,7 +46,7 @@ func KVCommand(a *cli.App) *cobra.Command {
 type kvJSON struct {
 	Key       string    `json:"key" doc:"the key"`
 	KeyBase64 string    `json:"key_base64,omitempty" doc:"the key, if it is not UTF-8; key is then empty"`
-	Revision  uint64    `json:"revision" doc:"grows with each change of the key; it is the offset of the record"`
+	Revision  uint64    `json:"revision" doc:"grows with each change of the key; it is the offset of the record, unless a Kafka client chose its partition"`
 	Time      time.Time `json:"time" doc:"when the value was stored"`
 	Deleted   bool      `json:"deleted,omitempty" doc:"the key was deleted, and has no value"`
 	Value     string    `json:"value" doc:"the value, as encoding says"`
