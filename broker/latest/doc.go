@@ -14,6 +14,11 @@
 // restart, the newest of them would be the value of the key again. So Pass removes a deletion only if no earlier segment has records that
 // are still to be removed.
 //
+// # Compaction lag
+//
+// Pass stops at the first segment with a young record (Config.Young). Erase does not wait for such segments. It keeps
+// their replaced records, except for those of the keys that it erases a record of.
+//
 // # Damage
 //
 // The directory passes over damaged records that have no hints, and remembers where they are. They may be of any key. So Get fails for a key

@@ -46,7 +46,7 @@ func (e *Erasing) choose(parts []part) error {
 		if err != nil {
 			return err
 		}
-		p.chosen = p.chosen || has || p.dead() > 0
+		p.erases, p.chosen = has, p.chosen || has || p.dead() > 0
 	}
 	return nil
 }

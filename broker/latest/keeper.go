@@ -23,6 +23,11 @@ type Config struct {
 	// Grace is how long the record of a deletion stays, by the times of later records. Default 24 hours. A replica that was away for longer
 	// than half of it fetches all records again.
 	Grace time.Duration
+	// LongerGrace returns how long tombstones stay at present, if that is longer than Grace. Default: it is not.
+	LongerGrace func() time.Duration
+	// Young reports whether the record with an offset and a log append time is within the compaction lag. It then stays
+	// although a newer record has replaced it, unless a record of its key is erased. Default: none is.
+	Young func(at storage.Offset, stamp int64) bool
 	// Cache keeps records that Get has read. Default: none.
 	Cache *Cache
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
@@ -62,6 +67,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Grace == 0 {
 		c.Grace = DefaultGrace
+	}
+	if c.LongerGrace == nil {
+		c.LongerGrace = func() time.Duration { return 0 }
+	}
+	if c.Young == nil {
+		c.Young = func(storage.Offset, int64) bool { return false }
 	}
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }

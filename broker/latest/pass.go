@@ -35,6 +35,8 @@ type part struct {
 	expired uint64   // records of deletions whose grace time is over; they may go, but only after all older records of their keys
 	stuck   []digest // the keys of records that may go, but stay because their batches are compressed and would get larger without them
 	damaged bool
+	young   bool // it has a record within the compaction lag
+	erases  bool // it has a record that the current erasure removes
 	chosen  bool
 }
 
@@ -92,11 +94,15 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		}
 	}
 	if erase == nil {
-		k.holdTombstones(dir, parts, over)
+		k.holdTombstones(dir, parts[:pastLag(parts)], over)
 	}
-	choose(parts)
+	choose(parts[:pastLag(parts)])
 	if err := erase.choose(parts); err != nil {
 		return done, err
+	}
+	lag := k.lagging(parts, erase)
+	if erase == nil { // merging an old segment with a young one would make it young again
+		parts = parts[:pastLag(parts)]
 	}
 	for from := 0; from < len(parts); {
 		to := group(parts, from, k.cfg.Room)
@@ -105,7 +111,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 			continue
 		}
 		before := parts[from:to]
-		after, err := k.rewrite(dir, before, over, keysBefore(parts[:from]), erase, nil)
+		after, err := k.rewrite(dir, before, over, lag, keysBefore(parts[:from]), erase, nil)
 		if err != nil && erase != nil {
 			return done, err
 		}
@@ -142,6 +148,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
 // record within the grace time.
 func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
+	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
 		if errors.Is(err, storage.ErrNotFound) {
@@ -150,8 +157,9 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 		if err != nil {
 			return nil, 0, err
 		}
-		parts = append(parts, part{SettledSegment: s, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
-		if (len(parts) == 1 || over == s.Base) && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, k.cfg.Grace) {
+		young := n.records > 0 && k.cfg.Young(s.End-1, s.LastRecord)
+		parts = append(parts, part{SettledSegment: s, young: young, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
+		if (len(parts) == 1 || over == s.Base) && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			over = s.End
 		}
 	}
@@ -259,7 +267,7 @@ func keysBefore(parts []part) map[digest]bool {
 
 // rewrite rewrites segments into one. Deletions below over are over. They go, except for those of the keys in before, or all if that is nil.
 // lost has the records that were in damaged ranges; nil if damage is an error.
-func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before map[digest]bool, erase *Erasing, lost *lostRecords) (part, error) {
+func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag lagging, before map[digest]bool, erase *Erasing, lost *lostRecords) (part, error) {
 	type deletion struct {
 		key digest
 		at  storage.Offset
@@ -300,6 +308,9 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before
 		}
 		switch dir.standing(key, o, over) {
 		case goes:
+			if lag.holds(key, o) {
+				break
+			}
 			if len(refused) == 2*math.MaxUint16 { // a batch has at most half as many
 				refused = refused[:copy(refused, refused[math.MaxUint16:])]
 			}

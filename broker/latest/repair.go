@@ -41,7 +41,9 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 			break
 		}
 		lost := &lostRecords{keeper: k, segment: p.SettledSegment, erased: erased}
-		if _, err := k.rewrite(dir, parts[i:i+1], over, keysBefore(parts[:i]), nil, lost); errors.Is(err, storage.ErrNotFound) {
+		lag := k.lagging(parts, nil)
+		lag.from = max(lag.from, erased) // a replaced record must not take the place of an erased one
+		if _, err := k.rewrite(dir, parts[i:i+1], over, lag, keysBefore(parts[:i]), nil, lost); errors.Is(err, storage.ErrNotFound) {
 			return 0, 0, fmt.Errorf("latest: retention has changed the segments: %v", err) // not ErrNotFound: the next attempt may succeed
 		} else if err != nil {
 			return 0, 0, err

@@ -1,0 +1,51 @@
+package latest
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// lagging names the replaced records that stay because they are within the compaction lag.
+type lagging struct {
+	from   storage.Offset
+	except map[digest]bool // keys with an erased record: an older record must not take its place
+}
+
+var noLag = lagging{from: math.MaxInt64}
+
+func (l lagging) holds(key digest, o storage.Offset) bool { return o >= l.from && !l.except[key] }
+
+// pastLag returns how many of the first segments are past the compaction lag.
+func pastLag(parts []part) int {
+	if i := slices.IndexFunc(parts, func(p part) bool { return p.young }); i >= 0 {
+		return i
+	}
+	return len(parts)
+}
+
+// lagging returns the replaced records that stay. erase is nil, or has chosen its segments.
+func (k *Keeper) lagging(parts []part, erase *Erasing) lagging {
+	past := pastLag(parts)
+	if past == len(parts) {
+		return noLag
+	}
+	lag := lagging{from: parts[past].Base, except: make(map[digest]bool)}
+	note := func(o storage.Offset, r *wire.Record) {
+		if erase.Match(o, r) {
+			lag.except[digestOf(KeyOf(r))] = true
+		}
+	}
+	for _, p := range parts[past:] {
+		if !p.erases {
+			continue
+		}
+		if k.part.Log().Look(p.ID, func(e storage.Entry) error { return raft.Records(e, note) }) != nil {
+			return noLag // the erased keys are not known, and the lag must not delay an erasure
+		}
+	}
+	return lag
+}
