@@ -1,0 +1,59 @@
+package kafkatopic
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// batchHeader is the size of the header that max.message.bytes counts, and the limit of a node does not.
+const batchHeader = 61
+
+// Topic has the facts that decide which values hold for a stream.
+type Topic struct {
+	Settings          Settings
+	Replicas          int
+	Compacted, Tiered bool
+	OldFormat         bool // the cluster cannot use cluster.FormatKafka yet
+}
+
+// Default returns the value of a config that no client has set, or "" if it has none.
+func (t *Topic) Default(c *Config) string {
+	if c.Name == minInSync {
+		return strconv.Itoa(t.Replicas/2 + 1)
+	}
+	return c.byDefault
+}
+
+// Value returns the value that holds, or "" if there is none. If the topic gives less than a client has asked for,
+// shortfall is a sentence with the reason.
+func (t *Topic) Value(c *Config) (value, shortfall string) {
+	asked, byDefault := t.Settings[c.Name], t.Default(c)
+	switch {
+	case asked == "":
+		return byDefault, ""
+	case !c.valid(asked):
+		return byDefault, "The value must be " + c.expected() + "."
+	case t.OldFormat && slices.Contains(t.Settings.Enforced(), c.Name):
+		return byDefault, "It holds once all nodes are upgraded, and cluster.max-format allows their data format."
+	}
+	n, _ := strconv.ParseInt(asked, 10, 64)
+	on, limited := strings.EqualFold(asked, "true"), n < number(forever)
+	switch name := c.Name; {
+	case name == maxMessageBytes && n > wire.MaxBatch+batchHeader:
+		return byDefault, "A batch has at most 1 MiB uncompressed."
+	case name == minInSync && n > number(byDefault):
+		return byDefault, "A record is acknowledged when a majority of the replicas have synced it."
+	case name == maxCompactionLag && limited && t.Compacted:
+		return forever, "Compaction has no deadline. To remove records by a certain time, erase them."
+	case name == uncleanElection && on:
+		return byDefault, "A replica that lacks acknowledged records is never elected."
+	case name == remoteStorage && on && !t.Tiered:
+		return "false", "Only an operator turns on tiered storage, with tidewire stream edit --tier-after."
+	case (name == timestampBefore || name == timestampAfter || name == timestampDifference) && limited:
+		return forever, "Nodes do not compare the timestamp of a record with their clock."
+	}
+	return asked, ""
+}
