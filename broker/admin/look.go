@@ -83,6 +83,7 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
+	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
 	if !v.clients {
 		for _, n := range l.Nodes {
 			n.Refusals = nil

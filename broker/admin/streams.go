@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -46,6 +47,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	}
 	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
 	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
+	p.KafkaSettings = kafkatopic.FromNotes(st.Notes).List()
 	if st.Restoring {
 		p.RestoreLineage = st.Notes[streamrules.LineageNote]
 	}
@@ -192,7 +194,11 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		if spec.Notes, err = jsapi.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
-		notes := make(cluster.Notes)
+		topic, err := kafkatopic.Parse(in.KafkaSettings)
+		if err != nil {
+			return nil, badField("stream.kafka_settings", "%v", err)
+		}
+		notes := topic.NoteChanges(nil)
 		if in.KafkaCompactDelete {
 			notes[cluster.KafkaPolicyNote] = "compact,delete"
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -74,6 +75,10 @@ var table = finish([]Setting{
 		Doc: "`ADDR` to listen on for outside NATS clients. Without it, the node takes the host of nats.listen and the port of nats.advertise-external"},
 	{Key: "kafka.enabled", Kind: Bool, field: func(c *Config) any { return &c.KafkaEnabled },
 		Doc: "serve Kafka clients at the node's own address. Set it on all nodes"},
+	{Key: "kafka.auto-create", Kind: Bool, field: func(c *Config) any { return &c.KafkaAutoCreate },
+		Doc: "create a missing topic when a Kafka client asks for it. The client's ACLs and quotas apply. Set it on all nodes; tidewire dev always does this"},
+	{Key: "kafka.partitions", Kind: Count, Min: 1, Max: cluster.MaxPartitions, field: func(c *Config) any { return &c.KafkaPartitions },
+		Doc: "`N` partitions for a new topic whose Kafka client names no number. Set it on all nodes"},
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
 		Doc: "one more `ADDRESS` for Kafka clients. They learn the own addresses of the nodes there. It counts only with kafka.enabled"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },

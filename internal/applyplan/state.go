@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -44,6 +45,10 @@ func Export(now *State) (f *File, notes []string) {
 		f.Streams = append(f.Streams, Stream{st})
 		if st.KafkaCompactDelete && proto.Size(st.Retention) == 0 { // a limit implies this policy
 			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
+		}
+		topic, _ := kafkatopic.Parse(st.KafkaSettings) // a newer node may know more of them
+		for _, name := range topic.Enforced() {
+			notes = append(notes, fmt.Sprintf("stream %s has %s=%s, which the file lacks: in another cluster, set it with a Kafka client", st.Name, name, topic[name]))
 		}
 	}
 	exported := now.exported()

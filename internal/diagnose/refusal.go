@@ -18,6 +18,8 @@ type Refusal struct {
 	Words string        `json:"words"` // the reason for the last refusal
 	Count uint64        `json:"count"` // refusals of this client with this code
 	Ago   time.Duration `json:"ago"`   // since the last one
+
+	MissingTopic string `json:"missing_topic,omitempty"` // the topic that the client expected the node to create
 }
 
 // examineRefusals reports the refusals of all nodes, the newest first. Any client can cause one, so it is a note.
@@ -37,6 +39,12 @@ func (s *Snapshot) examineRefusals(found *Findings) {
 		who := fmt.Sprintf("%s client %q at %s", r.Door, r.Name, r.Host)
 		if r.User != "" {
 			who += fmt.Sprintf(" (user %s)", r.User)
+		}
+		if topic := r.MissingTopic; topic != "" {
+			found.add(levelNote, "topic-missing", "cluster", "The %s asked node %d for the missing topic %s, last %s ago.", who, r.node, topic, prose.Span(r.Ago)).
+				because("%s", r.Words).
+				do("To create it:", "stream", "create", topic, "--subject", topic)
+			continue
 		}
 		found.add(levelNote, "client-refused", "cluster", "Node %d has refused %s of the %s with %s, last %s ago.", r.node, prose.Plural(r.Count, "request"), who, r.Code, prose.Span(r.Ago)).
 			because("%s", r.Words).

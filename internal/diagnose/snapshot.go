@@ -29,6 +29,7 @@ type Snapshot struct {
 	Unanswered     bool     // some partitions did not answer, so consumers may be missing
 	Seen           Seen
 	NoRecovery     bool // the data format that recoveries need is held back
+	NoKafkaFormat  bool // so is the one with which nodes enforce the configs of Kafka topics
 
 	hasOutage *bool // the result of outage; nil: not known yet
 }

@@ -71,6 +71,7 @@ func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
 	}
 	s.examineLosses(found, st)
 	examineRecovered(found, st)
+	s.examineTopicConfigs(found, st)
 	if st.Restoring && st.Mirror == nil {
 		found.add(levelWarning, "stream-restoring", st.About(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
 			do("If the restore was interrupted, run the same tidewire backup restore again.")

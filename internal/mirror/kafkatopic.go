@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -138,8 +139,7 @@ func (s *kafkaSource) offsets(ctx context.Context, t *topic, which int64, isolat
 // settings returns the settings of a stream that keeps what the topic keeps.
 func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 	request := kmsg.NewPtrDescribeConfigsRequest()
-	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: s.name,
-		ConfigNames: []string{"cleanup.policy", "retention.ms", "retention.bytes"}}}
+	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: s.name}}
 	got, err := request.RequestWith(ctx, s)
 	if err != nil {
 		return nil, err
@@ -157,6 +157,7 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 		}
 	}
 	st, policy := &adminv1.Stream{Subjects: []string{s.name}, Retention: new(adminv1.Retention)}, cmp.Or(values["cleanup.policy"], "delete")
+	st.KafkaSettings = copiedConfigs(got.Resources[0].Configs)
 	if strings.Contains(policy, "compact") {
 		st.KeepLatest = 1
 	}
@@ -172,4 +173,20 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 		st.Retention.MaxBytes = uint64(max(size, 1))
 	}
 	return st, nil
+}
+
+// copiedConfigs returns the configs that a mirror takes over besides its limits: those that are set for the topic, and
+// the broker's defaults that Tidewire enforces. It leaves out configs that Tidewire would refuse.
+func copiedConfigs(configs []kmsg.DescribeConfigsResponseResourceConfig) []string {
+	copied := make(kafkatopic.Settings)
+	for _, c := range configs {
+		isLimit := c.Name == kafkatopic.RetentionTime || c.Name == kafkatopic.RetentionBytes
+		if isLimit || c.Value == nil || copied.Set(c.Name, *c.Value) != nil {
+			continue
+		}
+		if c.Source != kmsg.ConfigSourceDynamicTopicConfig && !slices.Contains(copied.Enforced(), c.Name) {
+			delete(copied, c.Name)
+		}
+	}
+	return copied.List()
 }

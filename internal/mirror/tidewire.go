@@ -48,7 +48,7 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 		return nil, err
 	}
 	settings := &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects,
-		NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete}
+		NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete, KafkaSettings: st.KafkaSettings}
 	for _, setting := range streamsettings.All {
 		if !setting.Local {
 			setting.Set(settings, setting.Get(st))

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -62,6 +63,9 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 	if spec.IDWindow != 0 {
 		details += fmt.Sprintf(", id window %s", spec.IDWindow)
 	}
+	for _, setting := range kafkatopic.DescribeChanges(spec.Notes) {
+		details += ", " + setting
+	}
 	return c.create(ctx, spec, details, check, options)
 }
 
@@ -95,6 +99,7 @@ func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check boo
 	if check {
 		return st, nil
 	}
+	en.useKafkaFormat(st)
 	defer en.replicas.Partitions.Starting(st.ID)()
 	// Not under ctx: the client may go, but the stream is there for all.
 	if err := en.replicas.StartStream(en.Ctx, st); err != nil {
@@ -150,7 +155,7 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	if u.Seal {
 		all = append(all, "sealed")
 	}
-	return strings.Join(all, ", ")
+	return strings.Join(append(all, kafkatopic.DescribeChanges(u.Notes)...), ", ")
 }
 
 // Note stores what a door has to remember with a stream, such as the settings of its consumers. The door has authorized that.
@@ -191,6 +196,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	if err != nil || check {
 		return st, err
 	}
+	en.useKafkaFormat(st)
 	if update.Partitions != nil {
 		if err := en.replicas.StartStream(en.Ctx, st); err != nil { // not under ctx: the client may go, but the partitions are there for all
 			return st, err
@@ -202,6 +208,14 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		en.replicas.AwaitLeaders(ctx, st, had)
 	}
 	return st, nil
+}
+
+// useKafkaFormat keeps out nodes that would not enforce the topic configs of a stream. If the cluster has such a node,
+// the configs read back as their defaults, and `tidewire why` has a note.
+func (en *Engine) useKafkaFormat(st *cluster.Stream) {
+	if len(kafkatopic.FromNotes(st.Notes).Enforced()) > 0 {
+		_ = en.AllRead(cluster.FormatKafka)
+	}
 }
 
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them

@@ -45,6 +45,12 @@ type Config struct {
 	// KafkaAddress is one more host:port at which those programs can begin, such as 127.0.0.1:9092. They learn the node's own address there. It
 	// counts only with KafkaEnabled. With Dev, the node goes on without it if the port is taken. Default: none.
 	KafkaAddress string
+	// KafkaAutoCreate makes the node create a missing topic that a Kafka client asks for, if the client's ACLs and
+	// quotas allow that. Dev implies it.
+	KafkaAutoCreate bool
+	// KafkaPartitions is the number of partitions of a new topic whose client names none. Default 1; at most
+	// cluster.MaxPartitions.
+	KafkaPartitions int
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
@@ -224,6 +230,9 @@ func (c *Config) Others() string {
 
 // WithDefaults returns c with its zero fields set to their defaults.
 func (c Config) WithDefaults() Config {
+	if c.KafkaPartitions == 0 {
+		c.KafkaPartitions = 1
+	}
 	def := func(p *int64, v int64) {
 		if *p == 0 {
 			*p = v
@@ -398,6 +407,9 @@ func (c Config) Validate() error {
 	}
 	if c.MoveRate < -1 {
 		bad("MoveRate", "move rate %d is below -1, which means no limit", c.MoveRate)
+	}
+	if c.KafkaPartitions < 0 || c.KafkaPartitions > cluster.MaxPartitions {
+		bad("KafkaPartitions", "%d partitions are not between 1 and %d", c.KafkaPartitions, cluster.MaxPartitions)
 	}
 	if c.MaxFormat != 0 && (c.MaxFormat < cluster.LeastMaxFormat || c.MaxFormat > cluster.NewestFormat) {
 		bad("MaxFormat", "data format %d is not between %d and %d", c.MaxFormat, cluster.LeastMaxFormat, cluster.NewestFormat)

@@ -25,6 +25,11 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		s.Reached = mg.reachedQuotas()
 	}
 	s.Refusals = mg.Clients.Refusals.Recent(time.Now())
+	for _, r := range mg.Clients.MissingTopics.Recent(time.Now()) {
+		if mg.Catalog.State().Stream(r.MissingTopic) == nil {
+			s.Refusals = append(s.Refusals, r)
+		}
+	}
 	s.Reaches = []uint64{mg.Identity.Node}
 	for _, l := range mg.peers.Links() {
 		if l.Up {

@@ -38,3 +38,16 @@ func (p *Partition) Resolve(start wire.Start) (uint64, error) {
 	}
 	return aged, nil
 }
+
+// AppendTime returns the log append time of the committed record at an offset, in Unix milliseconds, or 0 if the local
+// log does not have it. It may read the disk.
+func (p *Partition) AppendTime(offset uint64) int64 {
+	at := storage.Offset(offset)
+	r := p.Raft.Reader(at)
+	defer r.Close()
+	entries, err := r.Next(at+1, 1)
+	if err != nil || len(entries) == 0 {
+		return 0
+	}
+	return entries[0].Time
+}

@@ -34,7 +34,17 @@ type refusal struct {
 // Add notes a refusal, in place of the oldest one if there is no room. It reports whether the caller should log it: once a minute for each
 // entry. name is what the client says about itself.
 func (rs *Refusals) Add(door string, id *auth.Identity, name, code, words string, now time.Time) (log bool) {
-	who := diagnose.Refusal{Door: door, Name: shortened(name, mostName), User: id.Name, Host: id.Remote.Addr().String(), Code: code}
+	return rs.add(diagnose.Refusal{Door: door, Code: code}, id, name, words, now)
+}
+
+// AddMissingTopic is Add with one entry for each Kafka client and topic.
+func (rs *Refusals) AddMissingTopic(id *auth.Identity, name, topic, words string, now time.Time) (log bool) {
+	who := diagnose.Refusal{Door: Kafka, Code: "UNKNOWN_TOPIC_OR_PARTITION", MissingTopic: shortened(topic, mostWords)}
+	return rs.add(who, id, name, words, now)
+}
+
+func (rs *Refusals) add(who diagnose.Refusal, id *auth.Identity, name, words string, now time.Time) (log bool) {
+	who.Name, who.User, who.Host = shortened(name, mostName), id.Name, id.Remote.Addr().String()
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	r := &rs.all[0]

@@ -92,8 +92,11 @@ type Stream struct {
 	// A text that the client of a restore chooses, so that it can tell from which backups it may resume. CreateStream takes
 	// it only with restoring. Empty after the restore.
 	RestoreLineage string `protobuf:"bytes,25,opt,name=restore_lineage,json=restoreLineage,proto3" json:"restore_lineage,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The topic configs that Kafka clients have asked for, each as NAME=VALUE, except for cleanup.policy and the limits that are in
+	// retention. Set by the node. CreateStream takes them only with restoring.
+	KafkaSettings []string `protobuf:"bytes,26,rep,name=kafka_settings,json=kafkaSettings,proto3" json:"kafka_settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -299,6 +302,13 @@ func (x *Stream) GetRestoreLineage() string {
 		return x.RestoreLineage
 	}
 	return ""
+}
+
+func (x *Stream) GetKafkaSettings() []string {
+	if x != nil {
+		return x.KafkaSettings
+	}
+	return nil
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -2240,7 +2250,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\b\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc8\b\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2273,7 +2283,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\x126\n" +
 	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\x120\n" +
 	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\x12'\n" +
-	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\"T\n" +
+	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\x12%\n" +
+	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +

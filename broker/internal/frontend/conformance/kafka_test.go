@@ -34,7 +34,7 @@ var kafkaDoor = &adapter[*kafkaClient]{
 			erase: "a client can delete only the oldest records"},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "ApiVersions SASLHandshake SASLAuthenticate InitProducerID",
-			"they describe, and return no record":        "DescribeConfigs ListGroups DescribeGroups",
+			"they describe, and return no record":        "DescribeConfigs DescribeLogDirs ListGroups DescribeGroups",
 		},
 	},
 	dial: dialKafka,

@@ -25,7 +25,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
 		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, err); err == nil {
 			told.NumPartitions, told.ReplicationFactor = int32(len(st.Partitions)), int16(st.Replicas)
-			for _, s := range settingsOf(st) {
+			for _, s := range topicConfigs(c.door.Catalog.State(), st) {
 				told.Configs = append(told.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, ReadOnly: s.ReadOnly, Source: int8(s.Source)})
 			}
 		}
@@ -45,23 +45,30 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*clust
 	case t.ReplicationFactor != byDefault && (t.ReplicationFactor < 1 || int(t.ReplicationFactor) > min(nodes, math.MaxUint8)):
 		return nil, refused(kerr.InvalidReplicationFactor, "The replication factor is %d. Use 1 to the number of nodes, which is %d, or -1 for the default.", t.ReplicationFactor, nodes)
 	}
-	var s settings
+	s := settingsIn(new(cluster.Stream))
 	for _, given := range t.Configs {
 		if err := s.set(given.Name, given.Value); err != nil {
 			return nil, err
 		}
 	}
-	spec := specOf(t.Topic)
-	spec.Partitions, spec.Replicas, spec.Retention = uint32(max(t.NumPartitions, 0)), uint8(max(t.ReplicationFactor, 0)), s.retention()
+	notes, err := s.notes(c.door.Catalog.State(), nil)
+	if err != nil {
+		return nil, err
+	}
+	spec := c.specOf(t.Topic)
+	spec.Replicas, spec.Retention, spec.Notes = uint8(max(t.ReplicationFactor, 0)), s.retention(), notes
+	if t.NumPartitions != byDefault {
+		spec.Partitions = uint32(t.NumPartitions)
+	}
 	if s.compacts {
-		spec.KeepLatest, spec.Notes = 1, s.notes(nil)
+		spec.KeepLatest = 1
 	}
 	return c.create(spec, check)
 }
 
 // specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would overlap.
-func specOf(topic string) cluster.StreamSpec {
-	return cluster.StreamSpec{Name: topic, Subjects: []string{topic}}
+func (c *conn) specOf(topic string) cluster.StreamSpec {
+	return cluster.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.door.Config().KafkaPartitions)}
 }
 
 // create creates a stream, and returns when all nodes know it: some clients fail if their next Metadata lacks it.

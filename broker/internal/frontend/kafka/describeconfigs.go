@@ -5,40 +5,76 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 )
 
-var errOnlyTopics = refused(kerr.InvalidRequest, "Kafka's clients can use only the settings of topics. Use tidewire config for those of a node.")
+type (
+	describedConfig = kmsg.DescribeConfigsResponseResourceConfig
+	configSynonym   = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
+)
 
-// describedCost is about what the settings of a topic take in a response.
-const describedCost = 2 << 10
+// describedCost is about what a config takes in a response.
+const describedCost = 384
 
 func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
 	find := finder{conn: c}
 	for _, r := range req.Resources {
 		told := kmsg.DescribeConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		var err error
-		switch r.ResourceType {
-		case kmsg.ConfigResourceTypeBroker: // tools ask for these when they start, and go on without any
-		case kmsg.ConfigResourceTypeTopic:
-			told.Configs, err = describeTopic(&find, r.ResourceName, r.ConfigNames)
-		default:
-			err = errOnlyTopics
+		all, err := find.configsOf(r.ResourceType, r.ResourceName)
+		if err == nil {
+			err = c.held.Take(int64(len(all)) * describedCost)
+		}
+		for _, config := range all {
+			if !req.IncludeSynonyms {
+				config.ConfigSynonyms = nil
+			}
+			if err == nil && (len(r.ConfigNames) == 0 || slices.Contains(r.ConfigNames, config.Name)) {
+				told.Configs = append(told.Configs, config)
+			}
 		}
 		told.ErrorCode, told.ErrorMessage = c.failure(err)
 		resp.Resources = append(resp.Resources, told)
 	}
 }
 
-// describeTopic returns the settings with these names; without names, all.
-func describeTopic(find *finder, topic string, names []string) ([]kmsg.DescribeConfigsResponseResourceConfig, error) {
-	st, err := find.stream(topic)
-	if err == nil {
-		err = find.held.Take(describedCost)
+func (f *finder) configsOf(kind kmsg.ConfigResourceType, name string) ([]describedConfig, error) {
+	switch kind {
+	case kmsg.ConfigResourceTypeBroker:
+		return f.brokerConfigs(name), nil
+	case kmsg.ConfigResourceTypeTopic:
+		st, err := f.stream(name)
+		if err != nil {
+			return nil, err
+		}
+		return topicConfigs(f.door.Catalog.State(), st), nil
 	}
-	if err != nil {
-		return nil, err
+	return nil, refused(kerr.InvalidRequest, "Tidewire describes only the settings of topics and brokers.")
+}
+
+// topicConfigs returns the values that hold for a stream.
+func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConfig) {
+	add := func(c *kafkatopic.Config, value, byDefault string, isSet bool) {
+		config := describedConfig{Name: c.Name, Value: &value, ConfigType: kmsg.ConfigType(c.Type), IsDefault: !isSet,
+			Source: kmsg.ConfigSourceDefaultConfig}
+		if isSet {
+			config.Source = kmsg.ConfigSourceDynamicTopicConfig
+			config.ConfigSynonyms = []configSynonym{{Name: c.Name, Value: &value, Source: config.Source}}
+		}
+		if c.Broker != "" { // consoles take the default from here
+			config.ConfigSynonyms = append(config.ConfigSynonyms, configSynonym{Name: c.Broker, Value: &byDefault, Source: kmsg.ConfigSourceDefaultConfig})
+		}
+		all = append(all, config)
 	}
-	return slices.DeleteFunc(settingsOf(st), func(s kmsg.DescribeConfigsResponseResourceConfig) bool {
-		return len(names) > 0 && !slices.Contains(names, s.Name)
-	}), nil
+	s := settingsIn(st)
+	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"}, s.policy(), "delete", s.compacts)
+	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
+		OldFormat: state.AllRead(cluster.FormatKafka) != nil}
+	for _, c := range kafkatopic.Configs {
+		if value, _ := topic.Value(&c); value != "" {
+			add(&c, value, topic.Default(&c), topic.Settings[c.Name] != "")
+		}
+	}
+	return all
 }

@@ -68,6 +68,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			told.Partitions[i].Partition = asked.Partition
 			s := source{topic: t.Topic, told: &told.Partitions[i], start: uint64(asked.FetchOffset), next: uint64(asked.FetchOffset), room: int(asked.PartitionMaxBytes)}
 			if s.part, s.err = f.partition(t.Topic, asked.Partition); s.err == nil {
+				s.batch.appendTime = usesLogAppendTime(s.part.Stream())
 				defer s.part.Followers.Add(wake)()
 			}
 			f.sources = append(f.sources, s)
@@ -222,6 +223,9 @@ func (f *fetching) read(s *source, high uint64) error {
 			fits = math.MaxInt
 		}
 		out := f.converter.Out(s.topic, r.Record)
+		if s.batch.appendTime {
+			out.Time = r.Stored
+		}
 		if full = f.records == 0 || !s.batch.add(r.Offset, &out, fits); full {
 			s.next = r.Offset
 			return false

@@ -13,32 +13,45 @@ import (
 
 // fetched is the batch that a partition gets in a response to Fetch; see batch.go. It is not compressed, because several clients lack zstd.
 // Offsets may have no record, as after Kafka's compaction. The zero value is empty.
+//
+// Kafka has one log append time for a whole batch. So with appendTime, a record with another time begins another batch.
 type fetched struct {
-	b                 []byte // from the pool
+	b          []byte // from the pool
+	count      int    // records in all batches
+	appendTime bool   // the time of each record is its log append time
+
+	// The last batch.
+	position, before  int    // bytes and records before it
 	base              uint64 // offset
 	baseTime, maxTime int64
-	count             int
 }
 
-// add appends a record, unless the batch would then have more than room bytes.
+// attrLogAppendTime says that all records of a batch have its MaxTime, which is the log append time.
+const attrLogAppendTime = 0x08
+
+// add appends a record, unless the batches would then have more than room bytes.
 func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
-	if f.count == 0 {
-		f.base, f.baseTime, f.maxTime = offset, r.Time, r.Time
+	timeDelta, offsetDelta, header := r.Time-f.baseTime, int64(offset-f.base), 0
+	if f.count == 0 || f.appendTime && timeDelta != 0 {
+		timeDelta, offsetDelta, header = 0, 0, batchHeader
 	}
-	timeDelta, offsetDelta := r.Time-f.baseTime, int64(offset-f.base)
 	size := 1 + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) + varintLen(int64(len(r.Headers)))
 	for _, h := range r.Headers {
 		size += bytesLen(h.Name) + bytesLen(h.Value)
 	}
-	if offsetDelta > math.MaxInt32 || max(len(f.b), batchHeader)+varintLen(int64(size))+size > room {
+	if offsetDelta > math.MaxInt32 || len(f.b)+header+varintLen(int64(size))+size > room {
 		return false
+	}
+	if header > 0 && f.count > 0 {
+		f.seal(offset)
 	}
 	b := f.b
 	if need := len(b) + batchHeader + binary.MaxVarintLen32 + size; need > cap(b) {
 		b = append(byteslice.Get(2 * need)[:0], b...)
 		byteslice.Put(f.b)
 	}
-	if f.count == 0 {
+	if header > 0 {
+		f.position, f.before, f.base, f.baseTime, f.maxTime = len(b), f.count, offset, r.Time, r.Time
 		b = append(b, make([]byte, batchHeader)...)
 	}
 	b = append(binary.AppendVarint(b, int64(size)), 0)
@@ -59,7 +72,16 @@ func (f *fetched) finish(start, end uint64) []byte {
 	if f.count == 0 {
 		f.b, f.base, f.baseTime, f.maxTime = append(f.b, make([]byte, batchHeader)...), start, noTime, noTime
 	}
-	b, be := f.b, binary.BigEndian
+	f.seal(end)
+	return f.b
+}
+
+// seal fills in the header of the last batch, which covers the offsets below end.
+func (f *fetched) seal(end uint64) {
+	b, be := f.b[f.position:], binary.BigEndian
+	if f.appendTime && f.count > 0 {
+		be.PutUint16(b[atAttributes:], attrLogAppendTime)
+	}
 	be.PutUint64(b, f.base)
 	be.PutUint32(b[atLength:], uint32(len(b)-atLeaderEpoch))
 	be.PutUint32(b[atLeaderEpoch:], math.MaxUint32)
@@ -70,9 +92,8 @@ func (f *fetched) finish(start, end uint64) []byte {
 	for i := atProducer; i < atCount; i++ { // producer, epoch and sequence are -1
 		b[i] = 0xff
 	}
-	be.PutUint32(b[atCount:], uint32(f.count))
+	be.PutUint32(b[atCount:], uint32(f.count-f.before))
 	be.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
-	return b
 }
 
 func varintLen(v int64) int { return (bits.Len64(uint64(v<<1^v>>63)|1) + 6) / 7 }

@@ -78,10 +78,8 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		}
 		seen[*name] = true
 		st, err := find.stream(*name)
-		if errors.Is(err, cluster.ErrUnknownStream) && c.door.Config().Dev && (req.Version < 4 || req.AllowAutoTopicCreation) {
-			if st, err = c.create(specOf(*name), false); errors.Is(err, cluster.ErrStreamExists) { // another client was faster
-				st, err = find.stream(*name)
-			}
+		if errors.Is(err, cluster.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
+			st, err = find.createOnDemand(*name, err)
 		}
 		add(name, st, err)
 	}

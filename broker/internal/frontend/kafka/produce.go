@@ -274,6 +274,9 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 			if stored = stored[1:]; len(s.parts) > 0 {
 				told.BaseOffset, s.err = p.outcome(s, meter)
 				told.LogStartOffset = int64(s.producer.Partition().Start())
+				if part := s.producer.Partition(); s.err == nil && usesLogAppendTime(part.Stream()) {
+					told.LogAppendTime = cmp.Or(part.AppendTime(uint64(s.parts[0].Offset)), noTime)
+				}
 			}
 			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
 				told.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, told.ErrorCode)

@@ -45,6 +45,7 @@ func init() {
 		kmsg.CreatePartitions:        serves(0, 3, (*conn).createPartitions),
 		kmsg.DeleteRecords:           serves(0, 2, (*conn).deleteRecords),
 		kmsg.DescribeConfigs:         serves(0, 4, (*conn).describeConfigs),
+		kmsg.DescribeLogDirs:         serves(0, 4, (*conn).describeLogDirs),
 		kmsg.AlterConfigs:            serves(0, 2, (*conn).alterConfigs),
 		kmsg.IncrementalAlterConfigs: serves(0, 1, (*conn).incrementalAlterConfigs),
 	}

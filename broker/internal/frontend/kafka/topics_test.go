@@ -38,11 +38,13 @@ func TestCreateAndDeleteTopics(t *testing.T) {
 		{topicWith("a", 1), kerr.TopicAlreadyExists, ""},
 		{topicWith("b c", 1), kerr.InvalidTopicException, "1 to 128 characters"},
 		{topicWith("b", 0), kerr.InvalidPartitions, ""},
-		{topicWith("b", 1, "remote.storage.enable=true"), kerr.InvalidConfig, "does not have the setting remote.storage.enable. Remove it."},
+		{topicWith("b", 1, "retention.days=7"), kerr.InvalidConfig, "retention.days does not exist"},
 		{topicWith("b", 1, "retention.ms=7d"), kerr.InvalidConfig, "whole number"},
 		{topicWith("b", 1, "retention.ms=0"), kerr.InvalidConfig, "above 0"},
 		{topicWith("b", 1, "cleanup.policy=none"), kerr.InvalidConfig, "delete, compact"},
-		{topicWith("b", 1, "message.timestamp.type=LogAppendTime"), kerr.InvalidConfig, "always CreateTime"},
+		{topicWith("b", 1, "message.timestamp.type=Now"), kerr.InvalidConfig, "CreateTime or LogAppendTime"},
+		{topicWith("b", 1, "min.compaction.lag.ms=-1"), kerr.InvalidConfig, "at least 0"},
+		{topicWith("b", 1, "max.message.bytes=1000"), kerr.InvalidConfig, "cannot lower"},
 		{kmsg.CreateTopicsRequestTopic{Topic: "b", NumPartitions: 1, ReplicationFactor: 3}, kerr.InvalidReplicationFactor, "which is 1"},
 	} {
 		told := c.tryCreate(r.topic)
@@ -68,7 +70,8 @@ func TestCreateAndDeleteTopics(t *testing.T) {
 
 func TestSettingsOfTopics(t *testing.T) {
 	t.Parallel()
-	c := dialRaw(t, loneNode(t))
+	n := loneNode(t)
+	c := dialRaw(t, n)
 	c.create("a", 1, "retention.bytes=5000000")
 	c.create("keys", 1, "cleanup.policy=compact")
 	has := func(topic, want string) {
@@ -104,10 +107,22 @@ func TestSettingsOfTopics(t *testing.T) {
 		ResourceName: "a", Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.bytes", Value: new("7000000")}}}}})
 	has("a", "delete -1 7000000")
 
-	alter("keys", kerr.InvalidConfig, "retention.ms=90000")
-	alter("keys", nil, "retention.ms=90000", "cleanup.policy=compact, delete")
+	keeps := func(want time.Duration) {
+		t.Helper()
+		if got := n.Catalog.State().Stream("keys").Retention.MaxAge; got != want {
+			t.Errorf("the stream has the limit %s, want %s", got, want)
+		}
+	}
+	alter("keys", nil, "retention.ms=90000", "no.such.setting")
+	has("keys", "compact 90000 -1")
+	keeps(0)
+	alter("keys", nil, "cleanup.policy=compact, delete")
 	has("keys", "compact,delete 90000 -1")
+	keeps(90 * time.Second)
 	alter("keys", nil, "cleanup.policy=compact")
+	has("keys", "compact 90000 -1")
+	keeps(0)
+	alter("keys", nil, "retention.ms")
 	has("keys", "compact -1 -1")
 	alter("keys", nil, "cleanup.policy=compact,delete")
 	has("keys", "compact,delete -1 -1")

@@ -63,7 +63,7 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes were not started", Err: err}
 	}
 	for _, g := range config.Flags(c.Flags()) {
-		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" && !strings.HasPrefix(g.Key, "kafka.") {
+		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" && g.Key != "kafka.enabled" && g.Key != "kafka.listen" {
 			l.Flags = append(l.Flags, g.Origin+"="+g.Value)
 		}
 	}

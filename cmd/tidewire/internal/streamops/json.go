@@ -9,6 +9,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -25,6 +26,7 @@ type StreamJSON struct {
 	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
+	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
 	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have finished, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
@@ -105,7 +107,7 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 
 // SetSettings fills in the settings that only the admin API tells. s may be nil.
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
-	j.KeepLatest = s.GetKeepLatest()
+	j.KeepLatest, j.Kafka = s.GetKeepLatest(), s.GetKafkaSettings()
 	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
 }
 
@@ -113,6 +115,16 @@ func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 func (j *StreamJSON) SettingFacts() (facts [][]string) {
 	if window := time.Duration(j.IDWindow * float64(time.Second)); window > 0 {
 		facts = append(facts, []string{"ids", "it remembers ids for " + prose.Duration(window)})
+	}
+	topic, _ := kafkatopic.Parse(j.Kafka) // a newer node may know more of them
+	if lag := topic.CompactionLag(); lag > 0 && j.KeepLatest > 0 {
+		facts = append(facts, []string{"compaction", "it compacts only records older than " + prose.Duration(lag)})
+	}
+	if topic[kafkatopic.DeleteRetention] != "" && j.KeepLatest > 0 {
+		facts = append(facts, []string{"tombstones", "it keeps tombstones for at least " + prose.Duration(topic.TombstoneTime())})
+	}
+	if topic[kafkatopic.TimestampType] == kafkatopic.LogAppendTime {
+		facts = append(facts, []string{"timestamps", "Kafka clients get the log append time"})
 	}
 	return facts
 }

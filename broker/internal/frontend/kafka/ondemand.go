@@ -1,0 +1,40 @@
+package kafka
+
+import (
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+func (d *Door) createsOnDemand() bool { return d.Config().Dev || d.Config().KafkaAutoCreate }
+
+// createOnDemand creates a topic that a client expects the broker to create. If that is off, it tells the operator and
+// returns the error missing.
+func (f *finder) createOnDemand(topic string, missing error) (*cluster.Stream, error) {
+	if !f.door.createsOnDemand() {
+		f.reportMissing(topic)
+		return nil, missing
+	}
+	st, err := f.create(f.specOf(topic), false)
+	switch {
+	case errors.Is(err, cluster.ErrStreamExists): // another client was faster
+		return f.stream(topic)
+	case err != nil && codes[f.door.CodeOf(f.door.Undecided(st != nil, err))] == kerr.RequestTimedOut:
+		return nil, refused(kerr.LeaderNotAvailable, "Topic %s is not ready: %v", topic, err) // clients then ask again
+	}
+	return st, err
+}
+
+func (c *conn) reportMissing(topic string) {
+	name, topic := creds.HideTokens(c.clientID), creds.HideTokens(topic)
+	why := "Topic " + topic + " does not exist, and the node creates topics on demand only with kafka.auto-create."
+	if c.door.Clients.MissingTopics.AddMissingTopic(&c.id, name, topic, why, time.Now()) {
+		c.door.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",
+			zap.String("topic", topic), zap.String("client_id", name), zap.Stringer("client", c.id.Remote))
+	}
+}
