@@ -125,10 +125,10 @@ nats-js: build build/nats-server test/nats/js/node_modules ## do the same with t
 
 kafka: build ## run Go programs written for Kafka against clusters, also under kills and cuts, and test the mirror
 	cd test/kafka && $(GO) vet -tags franz ./...
-	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOtherClients$$' ./...
+	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOther' ./...
 
-kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, kcat and confluent-kafka; needs npm, kcat, python3-confluent-kafka and micromamba
-	PATH=$$(deploy/tools/path kafka-python3) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOtherClients$$' .
+kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, @platformatic/kafka, kcat, confluent-kafka and rsyslog; needs make tools
+	PATH=$$(deploy/tools/path kafka-python3 kafka-node kafka-rsyslogd) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOther' .
 
 kafka-franz: build ## run franz-go's own tests against a cluster [RUN=regexp]
 	cd test/kafka && FRANZ_RUN='$(RUN)' $(GO) test -count 1 -vet=off -timeout 20m -tags franz -run '^TestFranzSuite$$' -v .

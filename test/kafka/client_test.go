@@ -20,7 +20,7 @@ type client struct {
 
 	// consume reads as a member of a group, from the beginning if the group has no offsets. It commits the records for which got has returned.
 	// When ctx ends, it leaves the group and returns nil. It may call got from several goroutines.
-	consume func(ctx context.Context, a access, topic, group string, got func(record)) error
+	consume func(ctx context.Context, a access, topics []string, group string, got func(record)) error
 }
 
 // allCodecs has the codecs in the order of their numbers.
@@ -31,6 +31,7 @@ const often = 100 * time.Millisecond
 
 // record is what all clients can write and read. No text has a space.
 type record struct {
+	topic      string
 	partition  int32
 	offset     int64
 	key, value string

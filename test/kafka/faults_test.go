@@ -147,7 +147,7 @@ func startGroup(t *testing.T, c *cluster, j *harness.Journal) *group {
 	g := &group{cluster: c, journal: j, stop: func() { cancel(); running.Wait() }}
 	t.Cleanup(g.stop)
 	for range 2 {
-		member := c.connect(t, franzMember(j.Stream, j.Stream)...)
+		member := c.connect(t, franzMember([]string{j.Stream}, j.Stream)...)
 		running.Go(func() {
 			if err := franzPoll(ctx, member, func(r *kgo.Record) { g.got(t, r) }); err != nil {
 				t.Errorf("a member has ended: %v", err)

@@ -43,8 +43,8 @@ func franzProduce(ctx context.Context, a access, topic, codec string, records []
 	return c.ProduceSync(ctx, all...).FirstErr()
 }
 
-func franzConsume(ctx context.Context, a access, topic, group string, got func(record)) error {
-	c, err := newFranz(a, franzMember(topic, group)...)
+func franzConsume(ctx context.Context, a access, topics []string, group string, got func(record)) error {
+	c, err := newFranz(a, franzMember(topics, group)...)
 	if err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func franzConsume(ctx context.Context, a access, topic, group string, got func(r
 }
 
 // franzMember returns the options of a member. If a broker says that an offset is out of range, the member fails instead of jumping.
-func franzMember(topic, group string) []kgo.Opt {
-	return []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group), kgo.AutoCommitInterval(often),
+func franzMember(topics []string, group string) []kgo.Opt {
+	return []kgo.Opt{kgo.ConsumeTopics(topics...), kgo.ConsumerGroup(group), kgo.AutoCommitInterval(often),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.ConsumeResetOffset(kgo.NoResetOffset())}
 }
 
@@ -73,7 +73,7 @@ func franzPoll(ctx context.Context, c *kgo.Client, got func(*kgo.Record)) error 
 }
 
 func ofFranz(r *kgo.Record) record {
-	out := record{partition: r.Partition, offset: r.Offset, key: string(r.Key), value: string(r.Value)}
+	out := record{topic: r.Topic, partition: r.Partition, offset: r.Offset, key: string(r.Key), value: string(r.Value)}
 	for _, h := range r.Headers {
 		out.header += h.Key + "=" + string(h.Value)
 	}

@@ -34,18 +34,18 @@ func kafkaGoProduce(ctx context.Context, a access, topic, codec string, records 
 	return errors.Join(w.WriteMessages(ctx, all...), w.Close())
 }
 
-func kafkaGoConsume(ctx context.Context, a access, topic, group string, got func(record)) error {
+func kafkaGoConsume(ctx context.Context, a access, topics []string, group string, got func(record)) error {
 	cfg, err := a.tls()
 	if err != nil {
 		return err
 	}
-	reader := kafkago.NewReader(kafkago.ReaderConfig{Brokers: a.seeds, Dialer: &kafkago.Dialer{TLS: cfg, SASLMechanism: kafkaGoSASL(a)}, Topic: topic,
+	reader := kafkago.NewReader(kafkago.ReaderConfig{Brokers: a.seeds, Dialer: &kafkago.Dialer{TLS: cfg, SASLMechanism: kafkaGoSASL(a)}, GroupTopics: topics,
 		GroupID: group, MaxWait: 5 * often, HeartbeatInterval: often, CommitInterval: often, JoinGroupBackoff: often})
 	defer reader.Close()
 	for {
 		m, err := reader.FetchMessage(ctx)
 		if err == nil {
-			r := record{partition: int32(m.Partition), offset: m.Offset, key: string(m.Key), value: string(m.Value)}
+			r := record{topic: m.Topic, partition: int32(m.Partition), offset: m.Offset, key: string(m.Key), value: string(m.Value)}
 			for _, h := range m.Headers {
 				r.header += h.Key + "=" + string(h.Value)
 			}

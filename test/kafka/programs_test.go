@@ -16,18 +16,21 @@ import (
 
 // These clients are programs. KafkaJS has other codecs only with plugins. Debian's packages for Python are for /usr/bin/python3.
 var (
-	kafkaJS   = program("KafkaJS", []string{"none", "gzip"}, "node", "js/client.mjs")
+	kafkaJS   = program("KafkaJS", []string{"none", "gzip"}, "node", "js/kafkajs.mjs")
 	confluent = program("confluent-kafka", allCodecs, "/usr/bin/python3", "python/client.py")
 	kcat      = program("kcat", allCodecs, "kcat")
 
 	// Debian's librdkafka is too old for the newest request versions. deploy/tools/path installs the current one.
 	librdkafka = program("current-librdkafka", allCodecs, "kafka-python3", "python/client.py")
+
+	// Debian's Node.js is too old for @platformatic/kafka.
+	platformatic = program("platformatic", allCodecs, "kafka-node", "js/platformatic.mjs")
 )
 
 // program returns a client that runs a command, which takes these arguments as kcat does:
 //
 //	-P -t TOPIC       produce the lines of standard input: KEY VALUE
-//	-G GROUP TOPIC    print a line for each record until SIGTERM: PARTITION OFFSET KEY VALUE HEADER
+//	-G GROUP TOPICS   print a line for each record until SIGTERM: TOPIC PARTITION OFFSET KEY VALUE HEADER
 //	-X NAME=VALUE     a setting of librdkafka
 func program(name string, codecs []string, command ...string) client {
 	start := func(ctx context.Context, a access, settings []string, args ...string) (cmd *exec.Cmd, said *bytes.Buffer) {
@@ -56,9 +59,9 @@ func program(name string, codecs []string, command ...string) client {
 		}
 		return nil
 	}
-	consume := func(ctx context.Context, a access, topic, group string, got func(record)) error {
+	consume := func(ctx context.Context, a access, topics []string, group string, got func(record)) error {
 		cmd, said := start(ctx, a, []string{"auto.offset.reset=earliest", "check.crcs=true", "heartbeat.interval.ms=100", "auto.commit.interval.ms=100"},
-			"-E", "-u", "-f", `%p %o %k %s %h\n`, "-G", group, topic)
+			append([]string{"-E", "-u", "-f", `%t %p %o %k %s %h\n`, "-G", group}, topics...)...)
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -68,7 +71,7 @@ func program(name string, codecs []string, command ...string) client {
 		}
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			var r record
-			if _, err := fmt.Sscan(lines.Text(), &r.partition, &r.offset, &r.key, &r.value, &r.header); err != nil {
+			if _, err := fmt.Sscan(lines.Text(), &r.topic, &r.partition, &r.offset, &r.key, &r.value, &r.header); err != nil {
 				r = record{value: lines.Text()} // the scenario shows it
 			}
 			got(r)

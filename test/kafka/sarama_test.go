@@ -41,7 +41,7 @@ func saramaProduce(_ context.Context, a access, topic, codec string, records []r
 	return errors.Join(err, p.Close())
 }
 
-func saramaConsume(ctx context.Context, a access, topic, group string, got func(record)) error {
+func saramaConsume(ctx context.Context, a access, topics []string, group string, got func(record)) error {
 	cfg, err := saramaConfig(a)
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func saramaConsume(ctx context.Context, a access, topic, group string, got func(
 	}
 	defer g.Close()
 	for { // sarama leaves it to the program to begin the next session
-		if err := g.Consume(ctx, []string{topic}, saramaHandler(got)); err != nil && ctx.Err() == nil {
+		if err := g.Consume(ctx, topics, saramaHandler(got)); err != nil && ctx.Err() == nil {
 			sarama.Logger.Print(err)
 		}
 		select {
@@ -72,7 +72,7 @@ func (saramaHandler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (got saramaHandler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for m := range claim.Messages() {
-		r := record{partition: m.Partition, offset: m.Offset, key: string(m.Key), value: string(m.Value)}
+		r := record{topic: m.Topic, partition: m.Partition, offset: m.Offset, key: string(m.Key), value: string(m.Value)}
 		for _, h := range m.Headers {
 			r.header += string(h.Key) + "=" + string(h.Value)
 		}

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,7 +16,9 @@ import (
 
 func TestGoClients(t *testing.T) { testClients(t, franzGo, saramaGo, kafkaGo) }
 
-func TestOtherClients(t *testing.T) { testClients(t, kafkaJS, kcat, confluent, librdkafka) }
+func TestOtherClients(t *testing.T) {
+	testClients(t, kafkaJS, platformatic, kcat, confluent, librdkafka)
+}
 
 func testClients(t *testing.T, clients ...client) {
 	t.Parallel()
@@ -52,6 +55,7 @@ func testPlain(t *testing.T, c *cluster, p *proxy, clients []client) {
 		s.join()
 		s.catchUp(t)
 	})
+	all.step(t, "two topics", testTwoTopics)
 	all.step(t, "resume", func(t *testing.T, s *scenario) {
 		s.leave(t)
 		s.sendFile(t, "../../docs/protocol.md")
@@ -93,6 +97,35 @@ func testPlain(t *testing.T, c *cluster, p *proxy, clients []client) {
 		s.catchUp(t)
 		s.leave(t)
 	})
+}
+
+// testTwoTopics has one member read two topics. Some clients tell topics apart only by their ids.
+func testTwoTopics(t *testing.T, s *scenario) {
+	topics := []string{s.topic + "-orders", s.topic + "-payments"}
+	var sent, got []string
+	for _, topic := range topics {
+		s.cluster.createTopic(t, topic)
+		var records []record
+		for i := range 16 {
+			r := record{key: fmt.Sprint("key-", i), value: fmt.Sprint(topic, "/", i)}
+			records, sent = append(records, r), append(sent, topic+":"+r.value)
+		}
+		must(t, s.produce(harness.Context(t), s.access, topic, "none", records))
+	}
+	ctx, stop := context.WithCancel(harness.Context(t))
+	defer stop()
+	var mu sync.Mutex
+	must(t, s.consume(ctx, s.access, topics, s.topic+"-both", func(r record) {
+		mu.Lock()
+		defer mu.Unlock()
+		if got = append(got, r.topic+":"+r.value); len(got) == len(sent) {
+			stop()
+		}
+	}))
+	slices.Sort(sent)
+	if slices.Sort(got); !slices.Equal(got, sent) {
+		t.Errorf("the member read %v, want %v", got, sent)
+	}
 }
 
 // testSecure has each client use TLS, with a certificate and with a token. Neither is that of an administrator.
@@ -193,7 +226,7 @@ func (s *scenario) join() {
 	ctx, stop := context.WithCancel(context.Background())
 	came, ended := make(chan record, 10_000), make(chan error, 1) // more than a scenario sends
 	s.stop, s.came, s.ended = stop, came, ended
-	go func() { ended <- s.consume(ctx, s.access, s.topic, s.topic, func(r record) { came <- r }) }()
+	go func() { ended <- s.consume(ctx, s.access, []string{s.topic}, s.topic, func(r record) { came <- r }) }()
 }
 
 // leave ends the member, if there is one. No record may have come since catchUp.

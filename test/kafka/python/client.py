@@ -18,11 +18,11 @@ def produce(settings: dict[str, str], topic: str, header: str) -> None:
         raise KafkaException(error)
 
 
-def consume(settings: dict[str, str], group: str, topic: str) -> None:
+def consume(settings: dict[str, str], group: str, *topics: str) -> None:
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     consumer = Consumer({**settings, "group.id": group})
-    consumer.subscribe([topic])
+    consumer.subscribe(list(topics))
     while not stop.is_set():
         message = consumer.poll(0.1)
         if message is None:
@@ -30,14 +30,15 @@ def consume(settings: dict[str, str], group: str, topic: str) -> None:
         if message.error():
             raise KafkaException(message.error())
         headers = "".join(f"{name}={value.decode()}" for name, value in message.headers())
-        print(message.partition(), message.offset(), message.key().decode(), message.value().decode(), headers, flush=True)
+        key, value = message.key().decode(), message.value().decode()
+        print(message.topic(), message.partition(), message.offset(), key, value, headers, flush=True)
     consumer.close()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("-X", action="append")
-    parser.add_argument("-G", nargs=2)
+    parser.add_argument("-G", nargs="+")
     parser.add_argument("-t")
     parser.add_argument("-H")
     args, _ = parser.parse_known_args()
