@@ -28,7 +28,7 @@ const (
 func TestOtherRsyslog(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, harness.ClusterConfig{Place: func(_ int, node *harness.Config) {
-		node.Flags = append(node.Flags, "--kafka-auto-create-topics", fmt.Sprint("--kafka-default-partitions=", partitions))
+		node.Flags = append(node.Flags, "--kafka-auto-create", fmt.Sprint("--kafka-partitions=", partitions))
 	}}, "")
 	var sent []string
 	for i := range 1000 {
