@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"slices"
+	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -42,6 +43,9 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.Desc
 func (f *finder) configsOf(kind kmsg.ConfigResourceType, name string) ([]describedConfig, error) {
 	switch kind {
 	case kmsg.ConfigResourceTypeBroker:
+		if _, err := strconv.ParseInt(name, 10, 32); err != nil && name != "" {
+			return nil, refused(kerr.InvalidRequest, "A broker id is a number, not %q.", name)
+		}
 		return f.brokerConfigs(name), nil
 	case kmsg.ConfigResourceTypeTopic:
 		st, err := f.stream(name)

@@ -50,3 +50,13 @@ func TestAbortedTransactionsByIsolationLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestBrokerIDIsANumber(t *testing.T) {
+	t.Parallel()
+	c := dialRaw(t, loneNode(t))
+	for id, want := range map[string]*kerr.Error{"": nil, "1": nil, "one": kerr.InvalidRequest} {
+		asked := []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: id}}
+		told := askRaw[*kmsg.DescribeConfigsResponse](c, &kmsg.DescribeConfigsRequest{Resources: asked}).Resources[0]
+		wantCode(t, told.ErrorCode, told.ErrorMessage, want, "")
+	}
+}
