@@ -71,7 +71,7 @@ const (
 
 	FormatWAL = 17 // the write-ahead log of a node that runs or has crashed
 
-	FormatKafka = 18 // settings of Kafka topics that nodes enforce, empty keys, timestamps of chunks, and fenced commits of Kafka groups
+	FormatKafka = 18 // settings of Kafka topics that nodes enforce, empty keys, timestamps of chunks, and Kafka groups in the catalog
 )
 
 // format returns the lowest format that can express the command.

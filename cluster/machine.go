@@ -51,6 +51,8 @@ const (
 	opEndRecovery     op = "end-recovery"
 	opNoteLoss        op = "note-loss"
 	opDismissLoss     op = "dismiss-loss"
+
+	opKafkaGroups op = "store-kafka-groups"
 )
 
 // opFormat is the format that introduced each operation.
@@ -59,7 +61,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
-	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses}
+	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -119,6 +121,10 @@ type command struct {
 	Recovery   *Recovery `json:"recovery,omitempty"`
 	Losses     []Loss    `json:"losses,omitempty"`
 
+	// Since format 18.
+	KafkaGroups *kafkaGroupsChange `json:"kafka_groups,omitempty"`
+
+	term      storage.Term // of the entry
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
 	uses      int     // the least format that the command gets, see Catalog.Use
@@ -175,7 +181,7 @@ func (m *machine) Apply(e storage.Entry) any {
 	if e.Payload == nil && e.Records == 0 {
 		return nil // a lost entry of Raft itself: each command counts as a record
 	}
-	var cmd command
+	cmd := command{term: e.Term}
 	if m.broken == nil {
 		if m.broken = decode(e, &cmd); m.broken != nil {
 			m.fatal(m.broken)
@@ -245,6 +251,8 @@ func step(s *State, cmd *command) (*State, result) {
 		return &next, result{first: s.NextProducer}
 	case opRemoved:
 		return s.dataRemoved(cmd.ID, cmd.Node), result{}
+	case opKafkaGroups:
+		return storeKafkaGroups(s, cmd)
 	case opSkip:
 		return skip(s, cmd), result{}
 	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing

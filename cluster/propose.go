@@ -213,18 +213,25 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 			return err
 		}
 	}
+	_, err := c.commit(ctx, &cmd)
+	return err
+}
+
+// commit writes a command at this node, which must lead, and returns its result.
+func (c *Catalog) commit(ctx context.Context, cmd *command) (result, error) {
 	cmd.Now = c.cfg.Clock().UnixMilli()
 	data, err := json.Marshal(cmd)
 	if err != nil {
-		return err
+		return result{}, err
 	}
 	future := c.group.Propose(ctx, data)
 	select {
 	case <-future.Done():
-		_, err := future.Wait()
-		return err
+		applied, err := future.Wait()
+		r, _ := applied.(result)
+		return r, err
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", raft.ErrUnknownOutcome, ctx.Err())
+		return result{}, fmt.Errorf("%w: %w", raft.ErrUnknownOutcome, ctx.Err())
 	}
 }
 

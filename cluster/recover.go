@@ -68,6 +68,7 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		next.LeastIncarnation = max(next.LeastIncarnation, (n.Incarnation/incarnationStep+1)*incarnationStep)
 	}
 	next.Nodes, next.Rebalance = make(map[uint64]*Node), false
+	next.KafkaGroups = nil // the survivor may have missed generations and commits
 	if s.Autopilot != nil {
 		next.Autopilot = &Autopilot{Mode: s.Autopilot.Mode, Actions: s.Autopilot.Actions}
 	}

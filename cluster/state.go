@@ -29,6 +29,9 @@ type State struct {
 
 	Autopilot *Autopilot `json:"autopilot,omitempty"` // nil: nobody has changed it, see CurrentAutopilot. Since format 12
 
+	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it. Since format 18.
+	KafkaGroups map[string][]byte `json:"kafka_groups,omitempty"`
+
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams

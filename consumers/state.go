@@ -3,6 +3,7 @@ package consumers
 import (
 	"cmp"
 	"encoding/binary"
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -78,6 +79,9 @@ func (s *State) Consumer(name string) *Consumer { return s.byName[name] }
 func (s *State) Consumers() []*Consumer {
 	return slices.SortedFunc(maps.Values(s.byName), func(a, b *Consumer) int { return cmp.Compare(a.Name, b.Name) })
 }
+
+// All yields all consumers, in any order.
+func (s *State) All() iter.Seq[*Consumer] { return maps.Values(s.byID) }
 
 // Used reports whether there ever was a consumer.
 func (s *State) Used() bool { return s.last%idGap > 0 }

@@ -72,6 +72,9 @@ type ConsumerState struct {
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 
 	Readers bool `json:"-"` // some Members are in a Kafka group
+
+	// Unwatched says that it is one of so many idle Kafka groups that the node does not watch it.
+	Unwatched bool `json:",omitempty"`
 }
 
 // Scope returns what the consumer reads and writes.

@@ -78,10 +78,17 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 		p.DeletedBytes, p.NatsSettings = read.deletedBytes[st.ID], ""
 		l.state.Streams = append(l.state.Streams, p)
 	}
+	unwatched := make(map[string]bool)
+	for i := range read.consumers {
+		if c := &read.consumers[i]; c.Unwatched && seen[c.Stream.ID] {
+			unwatched[c.Name] = true
+		}
+	}
 	l.state.Consumers = consumersFor(v, seen, &read)
 
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
+	l.Unwatched = unwatched
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
 	if !v.clients {

@@ -80,6 +80,9 @@ func Schema() string {
 			}
 		case Duration:
 			p["type"], p["pattern"] = "string", `^([0-9.]+ ?[a-zA-Zµ]+ ?)+$`
+			if s.None {
+				p["pattern"] = p["pattern"].(string) + "|^none$"
+			}
 		case Ratio:
 			p["type"], p["minimum"], p["maximum"] = "number", 0, 1
 			delete(p, "default")

@@ -42,7 +42,7 @@ type Setting struct {
 	OneOf []string
 	// Path marks a Text that names a file or directory on this machine.
 	Path bool
-	// None allows the word none. For a Count or Bytes it stands for -1, which means no limit; for a Text it means empty.
+	// None allows the word none. For a Count or Bytes it stands for -1, which means no limit; for a Text or Duration it is the zero value.
 	None bool
 	// Doc describes the setting, without a final period. The first sentence is also the help of the flag.
 	Doc string
@@ -81,6 +81,8 @@ var table = finish([]Setting{
 		Doc: "`N` partitions for a new topic whose Kafka client names no number. Set it on all nodes"},
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
 		Doc: "one more `ADDRESS` for Kafka clients. They learn the own addresses of the nodes there. It counts only with kafka.enabled"},
+	{Key: "kafka.group-expiry", Kind: Duration, None: true, Min: 1000 * ms, Max: 3650 * day, field: func(c *Config) any { return &c.KafkaGroupExpiry },
+		Doc: "delete the offsets of a Kafka consumer group after this time without a member or a commit. Set it on all nodes"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
 		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },
@@ -346,6 +348,9 @@ func (s *Setting) text(c *Config) string {
 		}
 		return strconv.FormatInt(*p, 10)
 	case *time.Duration:
+		if s.None && *p == 0 {
+			return "none"
+		}
 		return DurationText(*p)
 	}
 	panic("config: text does not know the type of setting " + s.Key)

@@ -117,7 +117,7 @@ func (s *Setting) put(c *Config, n int64) {
 	case *int64:
 		*p = n
 	case *time.Duration:
-		*p = time.Duration(n)
+		*p = time.Duration(max(n, 0))
 	}
 }
 

@@ -60,6 +60,24 @@ func (s *Snapshot) left(c *adminv1.Consumer) string {
 	return said
 }
 
+// examineConsumers adds what is wrong with consumers. The idle Kafka groups among them get one finding together.
+func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
+	var idle []string
+	for _, c := range all {
+		if s.Unwatched[c.Name] && len(c.Members) == 0 {
+			idle = append(idle, c.Name)
+		} else {
+			s.examineConsumer(found, c)
+		}
+	}
+	if len(idle) > 0 {
+		found.add(levelWarning, "groups-idle", "cluster", "No client uses %s: %s.", prose.Plural(len(idle), "Kafka consumer group"), prose.SomeNames(idle)).
+			because("The cluster has so many idle groups that they get no lag metrics, forecasts or findings of their own.").
+			do("To delete such groups automatically, set or lower kafka.group-expiry on all nodes.").
+			do("To examine one:", "why", "consumer", idle[0])
+	}
+}
+
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) {

@@ -32,6 +32,8 @@ type Snapshot struct {
 	NoKafkaFormat  bool // so is the one with which nodes enforce the configs of Kafka topics
 
 	hasOutage *bool // the result of outage; nil: not known yet
+
+	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 }
 
 // Node is a member of the cluster, with what it does at present.

@@ -62,9 +62,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 		s.examineStream(&r.Findings, st, false)
 	}
 	examineMoves(&r.Findings, s.Streams)
-	for _, c := range s.Consumers {
-		s.examineConsumer(&r.Findings, c)
-	}
+	s.examineConsumers(&r.Findings, s.Consumers)
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
@@ -102,9 +100,7 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 	r.State = st.describe()
 	s.examineStreams(&r.Findings, []*Stream{st})
 	s.examineRetention(&r.Findings, st)
-	for _, c := range st.Consumers {
-		s.examineConsumer(&r.Findings, c)
-	}
+	s.examineConsumers(&r.Findings, st.Consumers)
 }
 
 func (s *Snapshot) whySubject(r *Report, filter string) {
@@ -116,15 +112,16 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 	}
 	s.examineStreams(&r.Findings, streams)
 	var names, readers []string
+	var matching []*adminv1.Consumer
 	for _, st := range streams {
 		names = append(names, st.Name)
 	}
 	for _, c := range s.Consumers {
 		if overlap(c.Filters, filter) {
-			readers = append(readers, c.Name)
-			s.examineConsumer(&r.Findings, c)
+			readers, matching = append(readers, c.Name), append(matching, c)
 		}
 	}
+	s.examineConsumers(&r.Findings, matching)
 	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer has a filter that matches it"
 	if len(readers) > 0 {
 		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)

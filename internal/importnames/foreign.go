@@ -5,6 +5,7 @@ package importnames
 import (
 	"bytes"
 	"encoding/hex"
+	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -18,6 +19,23 @@ func ConsumerName(stream, name string) string {
 	}
 	id := wire.IDOf(name)
 	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
+}
+
+// GroupName returns the name of the consumer that has the offsets of a Kafka group. That is the group's id, if a consumer
+// may have it. Otherwise it is the readable part of the id, and a hash.
+func GroupName(id string) string {
+	if wire.ValidConsumerName(id) == nil {
+		return id
+	}
+	const mostReadable, hashBytes = 100, 8
+	readable := strings.Map(func(c rune) rune {
+		if c != '.' && wire.ValidConsumerName(string(c)) != nil {
+			return '_'
+		}
+		return c
+	}, id[:min(len(id), mostReadable)])
+	tokens, hash := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' }), wire.IDOf(id)
+	return strings.Join(tokens, ".") + "_" + hex.EncodeToString(hash[:hashBytes])
 }
 
 // PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.

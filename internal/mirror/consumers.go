@@ -41,9 +41,6 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	if c.Hidden {
 		return fmt.Errorf("%w: if it reads this topic, you need the right Describe on that group at the source", errNotCopied)
 	}
-	if err := wire.ValidConsumerName(c.Name); err != nil { // Kafka allows any name
-		return fmt.Errorf("%w: %v", errNotCopied, err)
-	}
 	has, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
 		return err

@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/internal/importnames"
 )
 
 // Consumers returns the groups that have committed an offset in the topic. Kafka may list only those that the user may describe.
@@ -69,7 +71,7 @@ func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error)
 
 // consumerOf returns a group with the offsets that it has committed.
 func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
-	c := Consumer{Name: g.Group, Positions: make(map[int]uint64), Group: true, Hidden: g.ErrorCode == kerr.GroupAuthorizationFailed.Code}
+	c := Consumer{Name: importnames.GroupName(g.Group), GroupID: g.Group, Positions: make(map[int]uint64), Group: true, Hidden: g.ErrorCode == kerr.GroupAuthorizationFailed.Code}
 	if c.Hidden || g.ErrorCode == kerr.GroupIDNotFound.Code { // it may have been deleted just now
 		return c, nil
 	}
@@ -90,7 +92,7 @@ func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
 // has no offset in a partition in which it has none at the source, and it can have offsets in other streams.
 func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 	request := kmsg.NewPtrOffsetCommitRequest()
-	request.Group, request.Topics = c.Name, []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
+	request.Group, request.Topics = c.GroupID, []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
 	for number := range c.Positions {
 		if _, exists := has.Positions[number]; !exists && number < len(m.partitions) {
 			one := kmsg.NewOffsetCommitRequestTopicPartition()

@@ -64,10 +64,11 @@ type Consumer struct {
 	Positions map[int]uint64 // by partition: all records below are finished
 	Above     uint64         // at most so many records above the positions are finished too
 
-	NATS   json.RawMessage   // the settings of a consumer for NATS clients
-	Native *adminv1.Consumer // those of a consumer for Tidewire's clients
-	Group  bool              // it is a group of Kafka's clients
-	Hidden bool              // the user may not see its positions, so it may have none in this stream
+	NATS    json.RawMessage   // the settings of a consumer for NATS clients
+	Native  *adminv1.Consumer // those of a consumer for Tidewire's clients
+	Group   bool              // it is a group of Kafka's clients
+	GroupID string            // of that group; it may differ from Name
+	Hidden  bool              // the user may not see its positions, so it may have none in this stream
 }
 
 // Cluster has the connections to a Tidewire cluster. Admin goes to another node if one fails.

@@ -106,7 +106,8 @@ func (a *Partition) flush() {
 // log, and a majority confirms instead that the state is current. Only flush calls it, so no other entry is on its way.
 func (a *Partition) replicate(entries [][]byte) error {
 	if !a.changedBy(entries) {
-		if a.part.Confirm(a.consumers.Ctx) != nil {
+		term := a.part.Raft.Group().Term() // a leader of a later term must not apply these commands over newer ones
+		if a.part.Confirm(a.consumers.Ctx) != nil || a.part.Raft.Group().Term() != term {
 			return a.part.NotLeader()
 		}
 		if !a.changedBy(entries) { // Confirm may have applied the entries of another leader

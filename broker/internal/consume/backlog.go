@@ -21,6 +21,7 @@ func (cs *Consumers) WatchBacklogs() {
 	tick := time.NewTicker(backlogEvery)
 	defer tick.Stop()
 	for {
+		cs.findIdle(time.Now())
 		cs.countBacklogs()
 		select {
 		case <-tick.C:
@@ -40,7 +41,7 @@ func (cs *Consumers) countBacklogs() {
 		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).Any() {
 			continue
 		}
-		states := Of(p).States("")
+		states := Of(p).Watched()
 		Of(p).countLeft(states, true, &budget, &budget)
 		for i := range states {
 			s := &states[i]

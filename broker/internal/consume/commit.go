@@ -30,7 +30,9 @@ const (
 type offsetsRequest struct {
 	Name   string
 	Action offsetAction
-	Alone  bool `json:",omitempty"` // the client that commits is in no group
+	Alone  bool   `json:",omitempty"` // the client that commits is in no group
+	Fence  string `json:",omitempty"` // see Generation
+	Number uint64 `json:",omitempty"`
 	Parts  []offsetRequest
 }
 
@@ -41,6 +43,7 @@ type offsetRequest struct {
 	Offset    uint64   `json:",omitempty"`
 	Metadata  []byte   `json:",omitempty"`
 	Reads     []string `json:",omitempty"` // the subjects of the stream
+	Ticket    uint64   `json:",omitempty"` // from the last answer
 
 	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has another one.
 	Judged *scope.Consumer `json:",omitempty"`
@@ -51,7 +54,8 @@ type offsetAnswer struct {
 	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
-	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged
+	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged, or there is a Ticket
+	Ticket   uint64          `json:",omitempty"` // see fence.go
 	Changed  string          `json:",omitempty"` // see commitOffsetLocked
 	Err      *wire.Error     `json:",omitempty"`
 }
@@ -105,6 +109,8 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		switch c := a.state.Consumer(r.Name); {
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = errTaken(r.Name)
+		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
+			refused = a.part.NotLeader()
 		case r.Action == commitOffset:
 			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q)
 		case c != nil:
@@ -135,11 +141,18 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
 		}
 		return nil
+	case a.overtakenLocked(r):
+		return errOvertaken
 	case r.Action == removeOffset && c == nil:
 		answer.Done = true
 		return nil
 	}
-	if answer.Done = c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has); answer.Done && r.Action == commitOffset {
+	judged := c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has)
+	answer.Ticket = a.ticketLocked(r, q)
+	if answer.Done = judged && answer.Ticket == 0; !answer.Done {
+		return nil
+	}
+	if a.fenceLocked(r); r.Action == commitOffset {
 		a.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil
@@ -194,11 +207,13 @@ func (a *Partition) noteCommitLocked(name string, alone bool) {
 	if a.commits == nil {
 		a.commits = make(map[string]lastCommit)
 	}
+	a.consumers.idle.use(time.Now(), name)
 	a.commits[name] = lastCommit{time.Now(), alone}
 }
 
 func (a *Partition) forgetCommitsLocked(now time.Time) {
 	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > aloneFor })
+	maps.DeleteFunc(a.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })
 }
 
 // describeCommitLocked adds what the last commit says about the clients of a consumer. The members of a group may be on their way to a new coordinator.

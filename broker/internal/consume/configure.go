@@ -19,6 +19,9 @@ type Applicant struct {
 	May      scope.Rights
 	ByRules  bool // clients may have different rights
 	ReadsAll bool // the client may read every subject
+
+	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
+	NameIsFree bool
 }
 
 // joinPlan is what a CONSUME does to its consumer.

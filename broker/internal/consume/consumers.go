@@ -25,6 +25,7 @@ type Consumers struct {
 	owners           owners                           // of consumers with positions
 	pumps            chan struct{}                    // holds one item for each queue that reads at present
 	idleSince        atomic.Pointer[time.Time]        // see watchProgress
+	idle             idleGroups
 	Backlogs         atomic.Pointer[[]telemetry.Backlog]
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -26,6 +27,13 @@ type consumersRequest struct {
 	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
 	Settings bool `json:"settings,omitempty"`
 
+	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
+	Watched bool     `json:"watched,omitempty"`
+	InUse   []string `json:"in_use,omitempty"`
+
+	// Groups asks only for what Consumers.Groups returns. Older versions answer with all states.
+	Groups bool `json:"groups,omitempty"`
+
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
 	// Count, with First, asks only for State.OfDoor.
@@ -38,6 +46,7 @@ type State struct {
 	StreamID uint64
 
 	Committed bool `json:",omitempty"` // see consumers.Consumer
+	Kafka     bool `json:",omitempty"` // only Kafka clients use it; only in the answer to Groups
 
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
@@ -80,6 +89,10 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	if r.Settings {
 		return cs.settingsHere(r.Name), nil
 	}
+	if r.Groups {
+		return cs.groupsHere(r.Name), nil
+	}
+	cs.idle.use(time.Now(), r.InUse...)
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
 	if r.Change != nil {
 		budget = previewBytes
@@ -98,11 +111,20 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			all = append(all, changed...)
 			continue
 		}
-		states := Of(p).States(r.Name)
+		var states, idle []State
+		switch {
+		case r.Name != "":
+			states = Of(p).States(r.Name)
+		case r.Watched:
+			states, idle = Of(p).splitStates(1)
+		default:
+			states, idle = Of(p).splitStates(math.MaxInt)
+		}
+		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
 		Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
 		Of(p).pace.addProgress(states, time.Now())
 		Of(p).lookAtLeft(states, &forOldest)
-		all = append(all, states...)
+		all = append(append(all, states...), idle...)
 	}
 	return all, nil
 }
@@ -126,7 +148,7 @@ func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([
 		}
 	}
 	last := State{Leads: leads}
-	if !r.Settings {
+	if !r.Settings && !r.Groups {
 		last.Coordinated = cs.Readers(r.Name)
 	}
 	return append(states, last), err
@@ -140,19 +162,17 @@ func concerns(c *admin.ConsumerChange, p *replica.Partition) bool {
 }
 
 // States describes the consumer with this name, or all.
-func (a *Partition) States(name string) (all []State) {
+func (a *Partition) States(name string) []State {
+	return a.statesOf(func() []*consumers.Consumer { return a.namedLocked(name) })
+}
+
+// statesOf describes the consumers that choose returns. It calls choose with mu.
+func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
 	p := a.part
 	start, high, bounds := uint64(p.Raft.LogStart()), uint64(p.Raft.HighWatermark()), p.Raft.Log().Bounds()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	found := a.state.Consumers()
-	if name != "" {
-		found = found[:0]
-		if c := a.state.Consumer(name); c != nil {
-			found = append(found, c)
-		}
-	}
-	for _, c := range found {
+	for _, c := range choose() {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
 			Start: start, High: high}}
 		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
@@ -199,13 +219,34 @@ func (a *Partition) States(name string) (all []State) {
 	return all
 }
 
+// namedLocked returns the consumer with this name, or all for "".
+func (a *Partition) namedLocked(name string) []*consumers.Consumer {
+	if name == "" {
+		return a.state.Consumers()
+	}
+	if c := a.state.Consumer(name); c != nil {
+		return []*consumers.Consumer{c}
+	}
+	return nil
+}
+
 // everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
 // valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing. enough may be nil. If it returns true
 // after an answer, the call does not wait for the other nodes.
 func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+	states, readers, answered, err := cs.askEveryone(ctx, request, enough)
+	for i := range states {
+		all = append(all, states[i].ConsumerState)
+	}
+	addReaders(all, readers)
+	return all, answered, err
+}
+
+// askEveryone is everywhere with the answers as the nodes give them.
+func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(map[uint64]bool) bool) (
+	all []State, readers []Reader, answered map[uint64]bool, err error) {
 	answered = make(map[uint64]bool)
 	catalog := cs.Catalog.State()
-	var readers []Reader
 	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
 		if r.Err != nil {
 			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
@@ -225,15 +266,14 @@ func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, e
 		}
 		for _, s := range r.Reply {
 			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
-				all = append(all, s.ConsumerState)
+				all = append(all, s)
 			}
 		}
 		if enough != nil && enough(answered) {
 			break
 		}
 	}
-	addReaders(all, readers)
-	return all, answered, err
+	return all, readers, answered, err
 }
 
 // Consumers implements admin.Consumers. If all nodes answer and none leads a partition, that partition is usually new or
@@ -281,6 +321,11 @@ func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []
 // error names the nodes that did not answer; the other results are valid with it.
 func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []admin.ConsumerState, silent []admin.SilentPartition, err error) {
 	found, answered, err := cs.everywhere(ctx, r, nil)
+	return found, cs.unanswered(streams, answered), err
+}
+
+// unanswered returns the partitions of streams that still exist, except those of the answered groups.
+func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]bool) (silent []admin.SilentPartition) {
 	catalog := cs.Catalog.State()
 	for _, st := range streams {
 		if now := catalog.Streams[st.ID]; now == nil || now.Deleted != 0 {
@@ -292,7 +337,7 @@ func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams [
 			}
 		}
 	}
-	return found, silent, err
+	return silent
 }
 
 // ChangeConsumer implements admin.Consumers.

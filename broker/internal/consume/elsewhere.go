@@ -45,7 +45,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	// that the consumer is not new.
 	inherits := q.Config.Kind == wire.KindQueue && keptSettings(q) != 0 || q.Start.From != wire.FromFirst
 	for _, silent := range others {
-		if who.ByRules && !who.ReadsAll || inherits && scope.Reaches(q.Config.Filters, silent) {
+		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
 		}

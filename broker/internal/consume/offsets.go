@@ -35,20 +35,20 @@ const MaxMetadataBytes = 4 << 10
 
 // FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
 func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, offsets, who, nil)
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
 }
 
 // RemoveOffsets removes a consumer from partitions.
-func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, offsets, who, nil)
+func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, g, offsets, who, nil)
 }
 
-// CommitOffsets stores offsets, and returns when each is stored or has an Err. alone says that the client is in no group. Before it makes the consumer in
+// CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
-func (cs *Consumers) CommitOffsets(ctx context.Context, name string, alone bool, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
+func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset, Alone: alone}, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
 			err = cs.mayCommitNew(ctx, name, st, who)
@@ -80,13 +80,15 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.
 type openOffset struct {
 	*Offset
 	judged *scope.Consumer // see offsetRequest
+	ticket uint64
 }
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []*Offset, who Applicant, mayMake func(context.Context, *cluster.Stream) error) {
+func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *cluster.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
+	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
 	err := wire.ValidConsumerName(r.Name)
 	if err == nil && r.Action == commitOffset {
 		err = cs.AllRead(cluster.FormatCommits)
@@ -103,15 +105,16 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
 		}
 		if o.Err == nil {
-			open = append(open, &openOffset{o, whole})
+			open = append(open, &openOffset{Offset: o, judged: whole})
 		}
 	}
 	round := func() (again bool) {
 		answers := cs.askLeaders(ctx, r, open)
 		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayMake) })
+		open = g.confirm(ctx, open, answers)
 		return len(open) > 0
 	}
-	if round() && ctx.Err() == nil { // a new consumer needs a second round, so that has no pause
+	if round() && ctx.Err() == nil { // a new consumer or generation needs a second round, so that has no pause
 		_ = atleader.Retry(ctx, func() (bool, error) { return round(), raft.ErrNotLeader }) // each offset has its own error
 	}
 }
@@ -155,7 +158,7 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 		}
 		request := r
 		for _, o := range led[to] {
-			q := offsetRequest{Stream: o.Stream.ID, Partition: o.Partition}
+			q := offsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
 			if r.Action != fetchOffset {
 				q.Offset, q.Metadata, q.Reads, q.Judged = o.Next, []byte(o.Metadata), o.Stream.AllSubjects(), o.judged
 			}
@@ -177,7 +180,7 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &offsetAnswer{Err: errNoLeader(o.Stream, o.Partition)}
+			a := &offsetAnswer{Err: NoLeader(o.Stream, o.Partition)}
 			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = cs.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].lacksPartition() {
@@ -202,28 +205,8 @@ func (cs *Consumers) byLeader(ctx context.Context, open []*openOffset) map[raft.
 	return led
 }
 
-func errNoLeader(st *cluster.Stream, partition uint32) *wire.Error {
+// NoLeader returns the retriable error for a partition whose offsets are not known.
+func NoLeader(st *cluster.Stream, partition uint32) *wire.Error {
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
 		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}
-}
-
-// WithOffsets returns the names of the consumers with positions whose offsets a client may fetch in some stream. It returns a retriable error if a
-// partition that the client may read does not answer. may writes no refusals to the audit log.
-func (cs *Consumers) WithOffsets(ctx context.Context, may scope.Rights) (names []string, err error) {
-	reads := func(st *cluster.Stream, has *scope.Consumer) bool {
-		return scope.Authorize(may, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
-	}
-	found, silent := cs.Routine(ctx)
-	for _, p := range silent {
-		if reads(p.Stream, nil) {
-			return nil, errNoLeader(p.Stream, uint32(p.Partition))
-		}
-	}
-	for _, c := range found {
-		if c.Config.Kind == wire.KindPositions && c.Stream.Deleted == 0 && reads(c.Stream, new(c.Scope().ToLook())) {
-			names = append(names, c.Name)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names), nil
 }

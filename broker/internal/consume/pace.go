@@ -52,7 +52,7 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 func (a *Partition) SamplePace(now time.Time) {
 	var all []State
 	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.Any() {
-		all = a.States("")
+		all = a.Watched()
 	}
 	a.pace.sample(now, all)
 }

@@ -44,6 +44,7 @@ type Partition struct {
 	claims   map[string]chan struct{}                 // by the name of the consumer; each is closed when its claim ends
 	madeFor  map[string][]uint64                      // by the name of the consumer; see startOf
 	commits  map[string]lastCommit                    // by the name of the consumer
+	fences   map[string]fence                         // by the name of the consumer
 
 	committing bool // a member in settling has committed or acked
 
@@ -90,7 +91,7 @@ func (a *Partition) Restore(data []byte) error {
 func (a *Partition) Lead(leads bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.leads = leads
+	a.leads, a.fences = leads, nil
 	if leads {
 		a.earlier = holdersOf(&a.state)
 	} else {
@@ -162,7 +163,7 @@ func (a *Partition) expire(now time.Time) {
 		return
 	}
 	unused := make(map[uint64]time.Time)
-	for _, c := range a.state.Consumers() {
+	for c := range a.state.All() {
 		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
 			g.noteSkippedLocked()
 		}

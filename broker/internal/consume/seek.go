@@ -46,6 +46,7 @@ func (a *Partition) changeClaimed(c *admin.ConsumerChange, budget *int64) (found
 func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
 	err := a.Command(func(out *consumers.Commands) {
 		if now := a.state.Consumer(name); now != nil {
+			delete(a.fences, name) // a Kafka commit that is under way must not undo the change
 			add(now, out)
 		}
 	})

@@ -30,11 +30,14 @@ type Engine struct {
 	pending int        // replicas of streams that are being created or undeleted
 
 	writables sync.Map // by the name of a quota, see writableBy
+
+	groups groups
 }
 
 // New returns the Engine of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
+	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {

@@ -3,13 +3,22 @@ package engine
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -18,27 +27,23 @@ func (c *Caller) Applicant() consume.Applicant {
 	return consume.Applicant{May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll()}
 }
 
-// FetchOffsets is consume.Consumers.FetchOffsets for the client.
-func (c *Caller) FetchOffsets(ctx context.Context, name string, offsets []*consume.Offset) {
-	c.engine.consumers.FetchOffsets(ctx, name, offsets, c.Applicant())
+// FetchOffsets is consume.Consumers.FetchOffsets for the client and a Kafka group.
+func (c *Caller) FetchOffsets(ctx context.Context, id string, offsets []*consume.Offset) {
+	c.engine.consumers.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
-// AllOffsets returns the offsets of a consumer that the client may fetch. It returns an error if a partition that may have one does not answer.
-func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset, error) {
-	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
-	defer cancel()
-	if err := c.engine.Catalog.Confirm(ctx); err != nil {
+// AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
+// group's streams does not answer.
+func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, error) {
+	name := importnames.GroupName(id)
+	if err := c.engine.confirmCoordinator(ctx); err != nil {
 		return nil, err
 	}
-	var all []*consume.Offset
-	for _, st := range c.engine.Catalog.State().Living() {
-		if st.FromBackup() { // it would hold up the groups of all other streams
-			continue
-		}
-		for i := range st.Partitions {
-			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
-		}
+	stored, err := c.storedGroups(ctx, name)
+	if err != nil {
+		return nil, err
 	}
+	all := offsetsIn(maps.Values(stored[name]))
 	c.engine.consumers.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
@@ -51,15 +56,71 @@ func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset
 	return slices.DeleteFunc(all, func(o *consume.Offset) bool { return !o.Found || o.Err != nil }), nil
 }
 
-// WithOffsets is consume.Consumers.WithOffsets for the client.
-func (c *Caller) WithOffsets(ctx context.Context) ([]string, error) {
-	return c.engine.consumers.WithOffsets(ctx, c.MayUnaudited)
+// offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
+// are being restored.
+func offsetsIn(streams iter.Seq[*cluster.Stream]) (all []*consume.Offset) {
+	for _, st := range slices.SortedFunc(streams, func(a, b *cluster.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
+		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
+			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
+		}
+	}
+	return all
 }
 
-// CommitOffsets is consume.Consumers.CommitOffsets for the client. A new consumer counts for its quotas.
-func (c *Caller) CommitOffsets(ctx context.Context, name string, alone bool, offsets []*consume.Offset) {
+// readable returns the topics of the offsets that the client may read. The leaders refuse the others.
+func (c *Caller) readable(offsets []*consume.Offset) (topics []string) {
+	seen := make(map[uint64]bool)
+	for _, o := range offsets {
+		if !seen[o.Stream.ID] && c.Could(auth.Read, "", o.Stream.AllSubjects()...) {
+			topics = append(topics, o.Stream.Name)
+		}
+		seen[o.Stream.ID] = true
+	}
+	return topics
+}
+
+// confirmCoordinator returns nil if no other node had become the coordinator before the call.
+func (en *Engine) confirmCoordinator(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	if en.Coordinates() != nil || en.Catalog.Confirm(ctx) != nil {
+		return kerr.NotCoordinator
+	}
+	return en.Coordinates()
+}
+
+// CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
+// consumer counts for the client's quotas.
+func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*consume.Offset) error {
+	en, name, topics := c.engine, importnames.GroupName(r.Group), c.readable(offsets)
+	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
+		return err
+	}
+	g, who := consume.Generation{Alone: r.Generation < 0}, c.Applicant()
+	if err := en.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
+		t.commits++
+		g.Number, who.NameIsFree = t.commits, t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
+		if g.Fence, err = c.mayCommit(t, now, r, topics); err == nil && len(topics) > 0 {
+			en.noteUse(t, name)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	g.Confirm = func(ctx context.Context, fenced []*consume.Offset) error {
+		if err := en.confirmCoordinator(ctx); err != nil {
+			return err
+		}
+		return en.durably(ctx, name, func(t *tenure, now time.Time) error {
+			if fence, err := c.mayCommit(t, now, r, topics); fence != g.Fence {
+				return cmp.Or(err, error(kerr.CoordinatorLoadInProgress))
+			}
+			c.noteStreams(t, now, r, fenced)
+			return nil
+		})
+	}
 	var made func()
-	c.engine.consumers.CommitOffsets(ctx, name, alone, offsets, c.Applicant(), func(ctx context.Context) (err error) {
+	en.consumers.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
 		made, err = c.Reserve(ctx, auth.Consumers, name)
 		return err
 	})
@@ -71,24 +132,122 @@ func (c *Caller) CommitOffsets(ctx context.Context, name string, alone bool, off
 			c.Acted(auth.ChangeConsumer, o.Stream.Name, fmt.Sprintf("in partition %d, a commit changes consumer %q: %s", o.Partition, name, o.Changed), o.Err)
 		}
 	}
+	return nil
 }
 
-// RemoveOffsets is consume.Consumers.RemoveOffsets for the client. The audit log gets a line for each stream.
-func (c *Caller) RemoveOffsets(ctx context.Context, name string, offsets []*consume.Offset) {
-	if err := c.May(auth.ChangeConsumer, ""); err != nil {
-		for _, o := range offsets {
-			o.Err = err
-		}
-		return
+// mayCommit returns the fence of a client that may commit now. A client that is no member may do so only while its group has none.
+func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics []string) (fence string, err error) {
+	name := importnames.GroupName(r.Group)
+	if r.Generation < 0 && !slices.ContainsFunc(t.Related(name, c.id.Name, topics), t.HasMembers) {
+		return t.fence, nil
 	}
-	c.engine.consumers.RemoveOffsets(ctx, name, offsets, c.Applicant())
+	if r, err = c.member(t, now, r); err == nil {
+		err = t.Commit(now, r)
+	}
+	if err != nil {
+		return "", err
+	}
+	if slices.ContainsFunc(t.Subscribed(name, topics...), func(key string) bool { return key != r.Group }) {
+		return "", c.groupTaken(name, "has other members for a topic of this commit")
+	}
+	return t.Fence(r.Group), nil
+}
+
+// noteStreams adds the streams of a commit to the record of its group.
+func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*consume.Offset) {
+	name, owner := importnames.GroupName(r.Group), ""
+	if key := t.KeyOf(name, r.Member); key != "" {
+		owner = append(t.records[name].ownersOf(c.engine.Catalog.State(), slices.Sorted(t.Topics(key))), c.id.Name)[0]
+	}
+	for _, o := range offsets {
+		t.noteStream(name, o.Stream.ID, owner)
+	}
+	t.noteClient(name, r.Group)
+	t.records[name].pinned = now.Add(replica.ConfirmTime)
+}
+
+// DeleteGroup removes the offsets of a Kafka group without members, in the streams that the client may read.
+func (c *Caller) DeleteGroup(ctx context.Context, id string) error {
+	if about, err := c.DescribeGroup(id); about.State != coordinator.Empty {
+		return cmp.Or(err, error(kerr.NonEmptyGroup))
+	}
+	offsets, err := c.AllOffsets(ctx, id)
+	if len(offsets) == 0 {
+		return cmp.Or(err, error(kerr.GroupIDNotFound))
+	}
+	err = c.removeOffsets(ctx, importnames.GroupName(id), offsets, kerr.NonEmptyGroup)
+	for _, o := range offsets {
+		err = cmp.Or(err, o.Err)
+	}
+	return err
+}
+
+// DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
+// each offset is removed or has an Err.
+func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*consume.Offset) error {
+	name, exists := importnames.GroupName(id), false
+	var unused []*consume.Offset
+	if err := c.engine.coordinate(func(t *tenure, _ time.Time) error {
+		exists = c.describe(t, name).State != coordinator.Empty
+		for _, o := range offsets {
+			if len(t.Subscribed(name, o.Stream.Name)) == 0 {
+				unused = append(unused, o)
+			} else {
+				o.Err = cmp.Or(c.May(auth.Read, "", o.Stream.AllSubjects()...), error(kerr.GroupSubscribedToTopic))
+			}
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	if !exists {
+		if stored, err := c.storedGroups(ctx, name); len(stored) == 0 {
+			return cmp.Or(err, error(kerr.GroupIDNotFound))
+		}
+	}
+	return c.removeOffsets(ctx, name, unused, kerr.GroupSubscribedToTopic)
+}
+
+// removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
+// gets a line for each stream.
+func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*consume.Offset, inUse error) error {
+	topics := c.readable(offsets)
+	if err := c.May(auth.ChangeConsumer, ""); err != nil {
+		return err
+	}
+	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
+		return err
+	}
+	if err := c.engine.removeOffsetsIf(ctx, name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
+		if len(t.Subscribed(name, topics...)) > 0 {
+			return inUse
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
 	partitions, failed := make(map[*cluster.Stream][]uint32), make(map[*cluster.Stream]error)
 	for _, o := range offsets {
-		if o.Found || o.Err != nil && c.engine.CodeOf(o.Err) != wire.CodeDenied {
+		if o.Found || o.Err != nil && !errors.Is(o.Err, auth.ErrDenied) {
 			partitions[o.Stream], failed[o.Stream] = append(partitions[o.Stream], o.Partition), cmp.Or(failed[o.Stream], o.Err)
 		}
 	}
 	for st, numbers := range partitions {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partitions %v", name, numbers), failed[st])
 	}
+	return nil
+}
+
+// removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later commit.
+func (en *Engine) removeOffsetsIf(ctx context.Context, name string, offsets []*consume.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
+	if err := en.coordinate(allowed); err != nil {
+		return err
+	}
+	en.consumers.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
+		if err := en.confirmCoordinator(ctx); err != nil {
+			return err
+		}
+		return en.durably(ctx, name, allowed)
+	}}, offsets, who)
+	return nil
 }

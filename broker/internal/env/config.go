@@ -51,6 +51,9 @@ type Config struct {
 	// KafkaPartitions is the number of partitions of a new topic whose client names none. Default 1; at most
 	// cluster.MaxPartitions.
 	KafkaPartitions int
+	// KafkaGroupExpiry is how long a Kafka group keeps its offsets without a member or a commit. All nodes of a cluster need
+	// the same value. Default: for ever.
+	KafkaGroupExpiry time.Duration
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
@@ -419,6 +422,9 @@ func (c Config) Validate() error {
 	}
 	if c.AutopilotDownAfter < time.Second {
 		bad("AutopilotDownAfter", "the autopilot's time for a node that is down, %v, is below a second", c.AutopilotDownAfter)
+	}
+	if c.KafkaGroupExpiry != 0 && c.KafkaGroupExpiry < time.Second {
+		bad("KafkaGroupExpiry", "the expiry of Kafka groups, %v, is below a second", c.KafkaGroupExpiry)
 	}
 	if c.AutopilotSlowAfter < time.Second {
 		bad("AutopilotSlowAfter", "the autopilot's time for a slow disk, %v, is below a second", c.AutopilotSlowAfter)

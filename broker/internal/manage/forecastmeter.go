@@ -120,7 +120,7 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 		if !p.Raft.IsLeader() || !consume.Of(p).Any() {
 			continue
 		}
-		for _, c := range consume.Of(p).States("") {
+		for _, c := range consume.Of(p).Watched() {
 			k, done, name := finisher{p, c.ID}, c.Passed(), consumerSeries(id, c.Name)
 			finished[k] = done
 			if before, known := m.finished[k]; known {

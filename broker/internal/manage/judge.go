@@ -35,7 +35,7 @@ func (mg *Manager) Judge() {
 
 func (mg *Manager) judge() {
 	began := time.Now()
-	s, err := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Routine)
+	s, err := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
 	if err != nil || mg.Ctx.Err() != nil { // a node that stops gets no answers
 		return
 	}

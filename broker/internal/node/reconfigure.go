@@ -34,6 +34,7 @@ var reloadable = map[string]bool{
 	"MoveRate":            true,
 	"AutopilotDownAfter":  true,
 	"AutopilotSlowAfter":  true,
+	"KafkaGroupExpiry":    true,
 	"AutopilotFill":       true,
 	"DrainTimeout":        true,
 	"DeleteGrace":         true,

@@ -147,6 +147,21 @@ func (m *Meter) Open(l auth.Limit) (end func(), err error) {
 	if l == auth.Connections && b.crowdedLocked(m) {
 		return func() {}, errCrowded
 	}
+	return m.countLocked(l), nil
+}
+
+// Resume is Open for a subscription that has moved here from another node. No quota refuses it.
+func (m *Meter) Resume() (end func()) {
+	if m == nil {
+		return func() {}
+	}
+	m.book.mu.Lock()
+	defer m.book.mu.Unlock()
+	return m.countLocked(auth.Subscriptions)
+}
+
+func (m *Meter) countLocked(l auth.Limit) (end func()) {
+	b := m.book
 	m.open[l]++
 	b.open[l]++
 	return sync.OnceFunc(func() {
@@ -154,7 +169,7 @@ func (m *Meter) Open(l auth.Limit) (end func(), err error) {
 		defer b.mu.Unlock()
 		m.open[l]--
 		b.open[l]--
-	}), nil
+	})
 }
 
 // Keep counts bytes of publishes that wait in the node for the client's rate, unless a quota has most such bytes already. The caller calls end when

@@ -14,22 +14,29 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// connectKafka returns a client for any fault. By default, franz-go fails its records if a node crashes before its first
+// response on a connection.
 func (w *world) connectKafka(options ...kgo.Opt) *kgo.Client {
+	return w.defaultKafka(append(options, kgo.AlwaysRetryEOF())...)
+}
+
+func (w *world) defaultKafka(options ...kgo.Opt) *kgo.Client {
 	h := w.newHost()
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
 		return h.Dial(ctx, address, 10*time.Second)
 	}
 	brokers := strings.Split(w.addresses(clientPort, nil), ",")
-	// By default, franz-go fails its records if a node stops before its first response on a connection.
-	return must(kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.Dialer(dial), kgo.AlwaysRetryEOF())...))
+	return must(kgo.NewClient(append(options, kgo.SeedBrokers(brokers...), kgo.Dialer(dial))...))
 }
 
 func (l ledger) addKafka(r *kgo.Record) {
 	l[idOf(r.Value)] = place{uint32(r.Partition), uint64(r.Offset)}
 }
 
-// kafkaWork runs franz-go. An idempotent producer stores each record once, and a consumer group skips none.
+// kafkaWork runs franz-go. An idempotent producer stores each record once, and a consumer group skips none. Commits
+// are fenced, and after the faults, a rolling restart disturbs no client.
 func (r *trial) kafkaWork() {
+	r.kafkaFencing()
 	r.create(&adminv1.Stream{Name: "topic", Partitions: 2})
 	producer, member := r.connectKafka(), r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
 	acked, seen := ledger{}, ledger{}
@@ -55,5 +62,6 @@ func (r *trial) kafkaWork() {
 	r.finally(func() {
 		r.checkStored("topic", 2, acked)
 		r.awaitDelivered("topic", acked, seen)
+		r.rollUnderKafka(3)
 	})
 }

@@ -22,7 +22,8 @@ func TestOffsetsOfGroups(t *testing.T) {
 	}
 	m.commit(group, map[int32]int64{0: 2, 1: 99})
 	m.commit("no name\nof ours", map[int32]int64{0: 1})
-	m.once("and 1 consumer", `consumer no name\nof ours is not copied`)
+	m.once("and 2 consumers")
+	m.hasOffsets("no name\nof ours", map[int32]int64{0: 1})
 	m.hasOffsets(group, map[int32]int64{0: 2, 1: 5}) // in partition 2, auto.offset.reset still decides
 
 	m.commit(group, map[int32]int64{0: 4, 1: 3, 2: 0})

@@ -1,33 +1,27 @@
 package kafka
 
 import (
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 )
 
 // dead is the state of a group that does not exist. A client that may not know of a group gets it too.
 const dead coordinator.State = "Dead"
 
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
-	stored := sync.OnceValues(c.storedGroups)
-	for _, group := range distinct(req.Groups) {
-		about := coordinator.Description{State: dead}
-		err := c.inGroup(group, func(all *coordinator.Coordinator, _ time.Time) error {
-			if c.seesGroup(all, group) {
-				about = all.Describe(group)
-			}
-			return nil
-		})
-		if err == nil && about.State == dead {
-			var names []string
-			names, err = stored()
-			if _, has := slices.BinarySearch(names, group); has {
-				about = withoutMembers
+	groups := distinct(req.Groups)
+	stored := sync.OnceValues(func() (map[string]bool, error) { return c.caller.WithOffsets(c.ctx, groups) })
+	for _, group := range groups {
+		about, err := c.caller.DescribeGroup(group)
+		if about.State == coordinator.Empty {
+			var has map[string]bool
+			if has, err = stored(); has[group] {
+				about.ProtocolType = consumerProtocol
+			} else {
+				about.State = dead
 			}
 		}
 		told := kmsg.NewDescribeGroupsResponseGroup()

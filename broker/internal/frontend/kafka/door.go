@@ -2,13 +2,11 @@ package kafka
 
 import (
 	"context"
-	"crypto/rand"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -24,7 +22,6 @@ type Door struct {
 	port     *port.Port
 
 	converters chan *converter // one for each core, which bounds the memory for unpacked batches
-	groups     groups
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc
@@ -41,7 +38,6 @@ func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replica
 	for range port.Cores {
 		d.converters <- new(converter)
 	}
-	d.groups.all = coordinator.New(&nodeEnv.Memory.State, rand.Text)
 	d.open, d.closeAll = context.WithCancel(nodeEnv.Ctx)
 	d.reading, d.stopReading = context.WithCancel(d.open)
 	return d

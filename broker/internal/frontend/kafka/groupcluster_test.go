@@ -145,7 +145,7 @@ func TestGroupsInCluster(t *testing.T) {
 	stopFirst()
 	round()
 
-	// After a new leader of the catalog, the old one answers no more, and members join again.
+	// After a new leader of the catalog, the old one answers no more. Beside older nodes, members have to join again.
 	old := coordinatorOf(t, nodes)
 	member, waiting := dialGroup(t, old, "plain"), dialGroup(t, old, "plain")
 	member.lead("spread")

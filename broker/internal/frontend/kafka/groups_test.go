@@ -261,15 +261,13 @@ func TestGroupsOnOneNode(t *testing.T) {
 	})
 
 	t.Run("refusals", func(t *testing.T) {
-		g := dialGroup(t, n, "a group")
+		g := dialGroup(t, n, "")
 		found := g.send(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "tx", CoordinatorType: 1})().(*kmsg.FindCoordinatorResponse)
 		if g.is(found.ErrorCode, kerr.TransactionalIDAuthorizationFailed); *found.ErrorMessage != "Tidewire has no transactions. Remove transactional.id; idempotent producers work." {
 			t.Error(*found.ErrorMessage)
 		}
-		for _, code := range []int16{g.beginJoin("orders")().ErrorCode, g.heartbeat(), g.commit("orders", 0, 1, ""), g.fetch("orders", 0).ErrorCode, g.delete()} {
-			g.is(code, kerr.InvalidGroupID)
-		}
-		said(t, "A name has 1 to 128 characters of A-Z a-z 0-9 _ - and dots between them.")
+		g.is(g.beginJoin("orders")().ErrorCode, kerr.InvalidGroupID)
+		said(t, "A member needs a group. Set group.id.")
 		g.group = "picky"
 		req := g.joinRequest("orders")
 		req.SessionTimeoutMillis = 10
@@ -302,13 +300,13 @@ func TestRightsToGroups(t *testing.T) {
 	if shop.listed() != "" || shop.describe().State != "Dead" || len(shop.topics()) > 0 || bank.listed() != "Stable" {
 		t.Error("the wrong client sees the group")
 	}
-	shop.is(shop.beginJoin("orders")().ErrorCode, kerr.GroupAuthorizationFailed)
 	shop.is(shop.fetch("secret", 0).ErrorCode, kerr.TopicAuthorizationFailed)
 	shop.is(shop.delete(), kerr.GroupIDNotFound)
 	shop.is(shop.deleteOffset("secret"), kerr.GroupIDNotFound)
 	shop.instance = bank.instance
-	shop.is(shop.beginJoin("orders")().ErrorCode, kerr.GroupAuthorizationFailed)
 	shop.is(shop.leave(), kerr.UnknownMemberID)
+	shop.lead("orders") // a group of its own
+	shop.is(shop.leave(), nil)
 	bank.is(bank.heartbeat(), nil)
 	bank.is(bank.leave(), nil)
 	shop.instance = nil
@@ -316,20 +314,19 @@ func TestRightsToGroups(t *testing.T) {
 	shop.is(shop.delete(), kerr.GroupIDNotFound)
 	shop.is(shop.beginJoin("secret")().ErrorCode, kerr.GroupAuthorizationFailed)
 	unknown := shop.joinRequest()
-	unknown.ProtocolType = "connect" // its members may read anything
+	unknown.ProtocolType = "connect" // it needs a permission for the name of the group
 	shop.is(shop.send(unknown)().(*kmsg.JoinGroupResponse).ErrorCode, kerr.GroupAuthorizationFailed)
 	if bank.has("secret", 0, 5, ""); shop.listed() != "" {
 		t.Error("the wrong client sees the offsets")
 	}
 
-	// A member goes if another one brings a topic that it may not read, or if it loses a right.
+	// A client cannot bring a topic that a member may not read. A member goes if it loses a permission.
 	bank, shop = as("bank", "mixed"), as("shop", "mixed")
 	shop.lead("orders")
-	joining := bank.beginJoin("orders", "secret")
-	Eventually(t, "the first member is refused", func() bool { return shop.heartbeat() == kerr.GroupAuthorizationFailed.Code })
-	if j := joining(); j.ErrorCode != 0 || len(j.Members) != 1 {
-		t.Fatalf("the second member gets %+v", j)
-	}
+	bank.is(bank.beginJoin("orders", "secret")().ErrorCode, kerr.GroupAuthorizationFailed)
+	shop.is(shop.heartbeat(), nil)
+	shop.is(shop.leave(), nil)
+	bank.lead("orders", "secret")
 	RemoveRules(t, n, bankReadsOrders)
 	bank.is(bank.heartbeat(), kerr.GroupAuthorizationFailed)
 

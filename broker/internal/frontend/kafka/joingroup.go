@@ -10,50 +10,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // consumerProtocol is the protocol type of groups that read topics.
 const consumerProtocol = "consumer"
 
+// As in Kafka, the group with the empty id can have offsets, but no members.
+var errNoGroupID = refused(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
+
 func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupResponse) {
 	r := coordinator.JoinRequest{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), NeedsID: req.Version >= 4,
-		Owner: c.id.Name, ClientID: c.clientID, Host: "/" + c.id.Remote.Addr().String(), ProtocolType: req.ProtocolType,
+		ClientID: c.clientID, Host: "/" + c.id.Remote.Addr().String(), ProtocolType: req.ProtocolType,
 		Session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, Rebalance: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond}
 	for _, p := range req.Protocols {
 		r.Protocols = append(r.Protocols, coordinator.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
-		r.Topics = append(r.Topics, subscribed(req.ProtocolType, p.Metadata)...)
+		r.Topics = append(r.Topics, subscribed(req, p.Metadata)...)
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
-	r.Streams = c.streamsOf(r.Topics)
-	joined, err := await(c, func(answer func(coordinator.Joined, error)) error {
-		return c.inGroup(r.Group, func(all *coordinator.Coordinator, now time.Time) error {
-			err := c.readsTopics(c.caller.May, slices.Values(r.Topics))
-			if err == nil {
-				err = c.readsTopics(c.caller.May, all.Topics(r.Group))
-			}
-			if err == nil {
-				err = c.sameStreams(all, now, coordinator.Ref{Group: r.Group, Member: r.Member})
-			}
-			if err == nil {
-				all.Join(now, r, answer)
-			} else if errors.Is(err, auth.ErrDenied) {
-				_ = all.Leave(now, coordinator.Ref{Group: r.Group, Member: r.Member}) // if it is a member, the others would wait for it
-			}
-			return deniedGroup(r.Group, err)
-		})
-	})
-	if err == nil { // members with other topics may have come while it waited
-		err = c.asMember(coordinator.Ref{Group: r.Group, Member: joined.Member}, func(*coordinator.Coordinator, time.Time) error {
-			for _, m := range joined.Members { // they may have left since
-				if err := c.readsTopics(c.caller.May, slices.Values(m.Topics)); err != nil {
-					return kerr.RebalanceInProgress
-				}
-			}
-			return nil
-		})
+	joined, err := coordinator.Joined{}, errNoGroupID
+	if r.Group != "" {
+		joined, err = c.caller.JoinGroup(c.ctx, r)
 	}
 	resp.Generation, resp.MemberID = -1, cmp.Or(joined.Member, req.MemberID)
 	if resp.ErrorCode = c.memberCode(explainJoin(&r, err)); err != nil {
@@ -65,12 +45,13 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 	}
 }
 
-// subscribed returns the topics in the metadata of a member. It leaves out names that no stream can have.
-func subscribed(protocolType string, metadata []byte) []string {
+// subscribed returns the topics in the metadata of a member. It leaves out names that no stream can have. For a member
+// of another kind, such as a Connect worker, the name of its group takes the place of the topics.
+func subscribed(req *kmsg.JoinGroupRequest, metadata []byte) []string {
 	var m kmsg.ConsumerMemberMetadata
 	// Every version begins like version 0, and some clients leave out the later fields of the version that they state.
-	if protocolType != consumerProtocol || len(metadata) < 2 || m.ReadFrom(append([]byte{0, 0}, metadata[2:]...)) != nil {
-		return []string{anyTopic}
+	if req.ProtocolType != consumerProtocol || len(metadata) < 2 || m.ReadFrom(append([]byte{0, 0}, metadata[2:]...)) != nil {
+		return []string{engine.NameAsTopic(req.Group)}
 	}
 	return slices.DeleteFunc(m.Topics, func(topic string) bool { return wire.ValidStreamName(topic) != nil })
 }
@@ -81,9 +62,9 @@ func explainJoin(r *coordinator.JoinRequest, err error) error {
 	case kerr.InvalidSessionTimeout:
 		return refused(code, "session.timeout.ms is %d. It must be from %d to %d.", r.Session.Milliseconds(), coordinator.MinSession.Milliseconds(), coordinator.MaxSession.Milliseconds())
 	case kerr.InconsistentGroupProtocol:
-		return refused(code, "The members of the group %s need an assignor that all of them have, among at most %d. Check partition.assignment.strategy.", r.Group, coordinator.MaxProtocols)
+		return refused(code, "The members of the group %s need an assignor that all of them have, among at most %d. Check partition.assignment.strategy.", importnames.GroupName(r.Group), coordinator.MaxProtocols)
 	case kerr.GroupMaxSizeReached:
-		return refused(code, "The group %s has %d members, which is the limit.", r.Group, coordinator.MaxMembers)
+		return refused(code, "The group %s has %d members, which is the limit.", importnames.GroupName(r.Group), coordinator.MaxMembers)
 	}
 	return err
 }

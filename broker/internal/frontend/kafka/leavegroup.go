@@ -1,23 +1,21 @@
 package kafka
 
 import (
-	"time"
-
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 )
 
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	leave := func(member string, instance *string) int16 {
 		r := coordinator.Ref{Group: req.Group, Member: member, Instance: orEmpty(instance)}
-		return c.memberCode(c.asMember(r, func(all *coordinator.Coordinator, now time.Time) error { return all.Leave(now, r) }))
+		return c.memberCode(c.caller.LeaveGroup(r))
 	}
 	if req.Version < 3 {
 		resp.ErrorCode = leave(req.MemberID, nil)
 		return
 	}
-	if resp.ErrorCode = c.memberCode(c.coordinates(req.Group)); resp.ErrorCode != 0 {
+	if resp.ErrorCode = c.memberCode(c.door.engine.Coordinates()); resp.ErrorCode != 0 {
 		return
 	}
 	for _, m := range req.Members {

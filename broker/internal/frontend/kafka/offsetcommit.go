@@ -2,18 +2,17 @@ package kafka
 
 import (
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 )
 
 // offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and changes nothing.
 func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
-	refusal := c.asMember(r, func(all *coordinator.Coordinator, now time.Time) error { return all.Commit(now, r) })
+	refusal := c.door.engine.Coordinates()
 	named := c.namedOffsets()
 	if refusal == nil {
 		given := make(map[*consume.Offset]bool)
@@ -25,7 +24,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			}
 		}
 		// Not c.ctx: a client may commit, and close its connection without waiting for the answer.
-		c.caller.CommitOffsets(c.door.open, req.Group, r.Generation < 0, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
+		refusal = c.caller.CommitOffsets(c.door.open, r, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
 	}
 	for _, t := range req.Topics {
 		told := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}

@@ -2,13 +2,12 @@ package kafka
 
 import (
 	"bytes"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/kafka/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 )
 
 func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupResponse) {
@@ -17,12 +16,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	for _, a := range req.GroupAssignment {
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
-	synced, err := await(c, func(answer func(coordinator.Synced, error)) error {
-		return c.asMember(r.Ref, func(all *coordinator.Coordinator, now time.Time) error {
-			all.Sync(now, r, answer)
-			return nil
-		})
-	})
+	synced, err := c.caller.SyncGroup(c.ctx, r)
 	if resp.ErrorCode = c.memberCode(err); err == nil {
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 	}

@@ -13,10 +13,13 @@
 // Join and Sync take a function for their answer. The coordinator calls it exactly once, in that call or in a later one. The function must not
 // block or call the coordinator. The coordinator keeps the slices that it gets, and nobody may change those or the ones that it returns.
 //
-// Errors are those of package kerr, as the protocol has them, or a *memory.FullError.
+// Several groups can have one name (namesakes.go), so requests identify a group by its key.
+//
+// Errors are those of package kerr, as the protocol has them, a *memory.FullError, or those of Coordinator.Count.
 package coordinator
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -40,14 +43,26 @@ const gatherTime = 100 * time.Millisecond
 
 // Coordinator has all groups.
 type Coordinator struct {
-	groups map[string]*group
+	// Count counts a member toward the quotas of an identity until end is called. It must not refuse a restored member.
+	Count func(owner string, restored bool) (end func(), err error)
+	// Changed reports that the next coordinator needs a new result of Save for this name. The caller stores that before
+	// it passes on the answer of a Join, Sync or Commit.
+	Changed func(name string)
+
+	groups map[string]*group   // by key
+	named  map[string][]*group // by name, the oldest first
 	memory ledger
 	unique func() string
 }
 
 // New returns a coordinator without groups. unique returns the end of a member's id. Nobody must be able to guess it, and no coordinator may get it again.
 func New(budget *memory.Budget, unique func() string) *Coordinator {
-	return &Coordinator{groups: make(map[string]*group), memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique}
+	return &Coordinator{
+		Count:   func(string, bool) (func(), error) { return func() {}, nil },
+		Changed: func(string) {},
+		groups:  make(map[string]*group), named: make(map[string][]*group),
+		memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique,
+	}
 }
 
 // Ref is how a request names its member.
@@ -71,7 +86,7 @@ func (c *Coordinator) find(r Ref) (*group, *member, error) {
 // current returns a member that knows the present generation.
 func (c *Coordinator) current(r Ref) (*group, *member, error) {
 	g, m, err := c.find(r)
-	if err == nil && r.Generation != g.generation {
+	if err == nil && r.Generation != cmp.Or(m.generation, g.generation) {
 		err = kerr.IllegalGeneration
 	}
 	return g, m, err
@@ -83,7 +98,7 @@ func (c *Coordinator) Heartbeat(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	if m.heard = now; g.state == PreparingRebalance {
+	if m.hear(now); g.state == PreparingRebalance {
 		return kerr.RebalanceInProgress
 	}
 	return nil
@@ -98,10 +113,19 @@ func (c *Coordinator) Commit(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	if m.heard = now; g.state == CompletingRebalance { // it does not know its partitions yet
+	if m.hear(now); g.state == CompletingRebalance { // it does not know its partitions yet
 		return kerr.RebalanceInProgress
 	}
 	return nil
+}
+
+// Fence returns a text that is unique to the current generation of a group at this coordinator. The group must exist.
+func (c *Coordinator) Fence(group string) string {
+	g := c.groups[group]
+	if g.fence == "" {
+		g.fence = c.unique()
+	}
+	return g.fence
 }
 
 // Leave removes a member. Instance alone is enough to name a static one.
@@ -136,32 +160,49 @@ func (c *Coordinator) Tick(now time.Time) {
 func (c *Coordinator) advance(now time.Time, g *group) {
 	g.completeJoin(now)
 	if len(g.members)+len(g.invited) == 0 {
-		delete(c.groups, g.name)
+		c.forget(g, nil)
+	}
+	if g.changed {
+		g.changed = false
+		c.Changed(nameOf(g.key))
 	}
 }
 
 // Reset forgets all groups. The members that wait get kerr.NotCoordinator.
 func (c *Coordinator) Reset() {
 	for _, g := range c.groups {
-		for id := range g.invited {
-			g.dropInvited(id)
-		}
-		for _, m := range g.members {
-			m.interrupt(kerr.NotCoordinator)
-			m.charge.release()
-		}
-		g.assigned.release()
+		c.forget(g, kerr.NotCoordinator)
 	}
-	clear(c.groups)
+}
+
+// open returns the group with a key. It adds an empty one if there is none.
+func (c *Coordinator) open(key string) *group {
+	g, name := c.groups[key], nameOf(key)
+	if g == nil {
+		g = newGroup(key)
+		c.groups[key], c.named[name] = g, append(c.named[name], g)
+	}
+	return g
+}
+
+// forget removes a group. The members that wait get err.
+func (c *Coordinator) forget(g *group, err error) {
+	for id := range g.invited {
+		g.dropInvited(id)
+	}
+	for _, m := range g.members {
+		m.end(err)
+	}
+	g.assigned.release()
+	delete(c.groups, g.key)
+	name := nameOf(g.key)
+	if c.named[name] = slices.DeleteFunc(c.named[name], func(other *group) bool { return other == g }); len(c.named[name]) == 0 {
+		delete(c.named, name)
+	}
 }
 
 // Idle reports whether there is no group, so that Tick has nothing to do.
 func (c *Coordinator) Idle() bool { return len(c.groups) == 0 }
-
-// Groups returns the names of the groups that have members, in order.
-func (c *Coordinator) Groups() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.groups)), func(name string) bool { return !c.HasMembers(name) })
-}
 
 // Topics yields the topics to which some member of a group subscribes.
 func (c *Coordinator) Topics(group string) iter.Seq[string] {

@@ -157,7 +157,7 @@ func TestModel(t *testing.T) {
 		}
 		start := func(t *rapid.T) {
 			r := request("", rapid.SampledFrom([]string{"", "", "x", "y"}).Draw(t, "instance"))
-			r.NeedsID, r.Owner = rapid.Bool().Draw(t, "needs id"), rapid.SampledFrom([]string{"a", "b"}).Draw(t, "owner")
+			r.NeedsID, r.Owner.Name = rapid.Bool().Draw(t, "needs id"), rapid.SampledFrom([]string{"a", "b"}).Draw(t, "owner")
 			wishes(&r)
 			m.programs = append(m.programs, &program{request: r})
 		}
@@ -199,6 +199,7 @@ func TestModel(t *testing.T) {
 			"wait": func(t *rapid.T) {
 				m.pass(rapid.SampledFrom([]time.Duration{time.Millisecond, gatherTime, session / 2, session, rebalance}).Draw(t, "time"))
 			},
+			"takeover": func(*rapid.T) { m.takeOver() },
 			"new coordinator": func(t *rapid.T) {
 				if rapid.IntRange(0, 4).Draw(t, "chance") == 0 {
 					m.Reset()

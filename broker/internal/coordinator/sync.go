@@ -35,6 +35,8 @@ func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, err
 		answer(Synced{}, err)
 		return
 	}
+	defer c.advance(now, g)
+	m.hear(now)
 	m.interrupt(kerr.RebalanceInProgress) // the client has given up an earlier call
 	if m.syncing, m.synced = answer, true; g.state != Stable {
 		return
@@ -53,12 +55,12 @@ func (g *group) assign(from *ledger, assignments map[string][]byte) error {
 	for _, m := range g.members {
 		size += int64(len(assignments[m.id]))
 	}
-	if err := g.assigned.set(from, g.leader.request.Owner, size); err != nil {
+	if err := g.assigned.set(from, g.leader.request.Owner.Name, size); err != nil {
 		return err
 	}
 	for _, m := range g.members {
 		m.assignment = assignments[m.id]
 	}
-	g.state = Stable
+	g.state, g.changed = Stable, true
 	return nil
 }

@@ -248,7 +248,7 @@ func TestGreedyClientLeavesRoom(t *testing.T) {
 	m := w.stable("")
 	for i := 0; ; i++ {
 		r := request("", "")
-		r.Group, r.Owner, r.Protocols[0].Metadata = fmt.Sprint(i), "greedy", make([]byte, 10<<10)
+		r.Group, r.Owner.Name, r.Protocols[0].Metadata = fmt.Sprint(i), "greedy", make([]byte, 10<<10)
 		if _, full := errors.AsType[*memory.FullError](w.join(r).err); full {
 			break
 		}

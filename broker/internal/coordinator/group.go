@@ -19,7 +19,7 @@ const (
 )
 
 type group struct {
-	name         string
+	key          string
 	state        State
 	generation   int32
 	protocolType string
@@ -35,6 +35,8 @@ type group struct {
 	deadline time.Time // members must have called Join by then, or in the other states Sync
 	gather   time.Time // no generation begins before
 	assigned charge    // for the assignments
+	fence    string    // see Coordinator.Fence
+	changed  bool      // see Coordinator.Changed
 }
 
 type member struct {
@@ -42,11 +44,14 @@ type member struct {
 	request JoinRequest // its latest one
 	heard   time.Time
 	charge  charge
+	uncount func()
+	missing bool // it was restored, and has sent no request since
 
 	joining    func(Joined, error) // not nil while it waits in Join
 	syncing    func(Synced, error) // not nil while it waits in Sync
 	synced     bool                // it has called Sync in this generation
 	assignment []byte
+	generation int32 // from a Merge until the next generation: that of its former group; otherwise 0
 }
 
 // invitation is a client that has got its id, and has to join with it. So a client whose requests time out does not leave a member behind each time.
@@ -55,8 +60,8 @@ type invitation struct {
 	charge charge
 }
 
-func newGroup(name string) *group {
-	return &group{name: name, state: Empty, byID: make(map[string]*member), static: make(map[string]*member),
+func newGroup(key string) *group {
+	return &group{key: key, state: Empty, byID: make(map[string]*member), static: make(map[string]*member),
 		invited: make(map[string]invitation), topics: make(map[string]int)}
 }
 
@@ -90,10 +95,18 @@ func (g *group) subscribe(topics []string, change int) {
 	}
 }
 
+// add adds a member that has its id and its request.
+func (g *group) add(m *member) {
+	g.members, g.byID[m.id], g.protocolType = append(g.members, m), m, m.request.ProtocolType
+	if g.subscribe(m.request.Topics, 1); m.request.Instance != "" {
+		g.static[m.request.Instance] = m
+	}
+}
+
 // remove takes a member out. The others have to join again.
 func (g *group) remove(now time.Time, m *member) {
-	m.interrupt(kerr.UnknownMemberID)
-	m.charge.release()
+	m.end(kerr.UnknownMemberID)
+	g.changed = g.changed || g.state == Stable || len(g.members) == 1
 	g.subscribe(m.request.Topics, -1)
 	delete(g.byID, m.id)
 	delete(g.static, m.request.Instance)
@@ -104,6 +117,16 @@ func (g *group) remove(now time.Time, m *member) {
 	}
 	g.state, g.protocol, g.leader = Empty, "", nil
 	g.assigned.release()
+}
+
+// hear notes a request of the member.
+func (m *member) hear(now time.Time) { m.heard, m.missing = now, false }
+
+// end releases what the member holds. If it waits, it gets err.
+func (m *member) end(err error) {
+	m.interrupt(err)
+	m.charge.release()
+	m.uncount()
 }
 
 // interrupt ends the call in which the member waits.
@@ -127,11 +150,13 @@ func (g *group) expire(now time.Time) {
 	}
 	var gone []*member
 	for _, m := range g.members {
-		owes := !m.synced
+		owes, session := !m.synced, m.request.Session
 		if g.state == PreparingRebalance {
-			owes = m.request.Instance == ""
+			if owes = m.request.Instance == ""; owes && m.missing {
+				session = min(session, max(returnTime, session/4))
+			}
 		}
-		if m.joining == nil && m.syncing == nil && (now.Sub(m.heard) >= m.request.Session || owes && !now.Before(g.deadline)) {
+		if m.joining == nil && m.syncing == nil && (now.Sub(m.heard) >= session || owes && !now.Before(g.deadline)) {
 			gone = append(gone, m)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/auth"
 )
 
 // JoinRequest is a client that joins a group, or a member that joins again.
@@ -17,7 +19,7 @@ type JoinRequest struct {
 	Instance string // of a static member; otherwise empty
 	NeedsID  bool   // a client without an id understands kerr.MemberIDRequired
 
-	Owner          string // the identity whose memory the member uses
+	Owner          auth.Identity // the member counts toward its memory and quotas
 	ClientID, Host string
 
 	Session   time.Duration // for how long the member may be silent
@@ -53,12 +55,9 @@ func (r *JoinRequest) offer(name string) *Protocol {
 
 // Join answers when the member is in a generation.
 func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, error)) {
-	g := c.groups[r.Group]
-	if g == nil {
-		g = newGroup(r.Group)
-		c.groups[r.Group] = g
-	}
+	g := c.open(r.Group)
 	defer c.advance(now, g)
+	c.moveInvitation(g, r.Member)
 	if r.Rebalance <= 0 {
 		r.Rebalance = r.Session
 	}
@@ -73,7 +72,7 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 	}
 	if r.Member == "" && r.Instance == "" && r.NeedsID {
 		i := invitation{until: now.Add(r.Session)}
-		if err := i.charge.set(&c.memory, r.Owner, memberBytes); err != nil {
+		if err := i.charge.set(&c.memory, r.Owner.Name, memberBytes); err != nil {
 			answer(Joined{}, err)
 			return
 		}
@@ -84,7 +83,8 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 	if m == nil {
 		m = new(member)
 	}
-	if err := m.charge.set(&c.memory, r.Owner, r.bytes()); err != nil {
+	if err := c.account(m, &r, false); err != nil {
+		g.dropInvited(id) // or the next generation would wait for it
 		answer(Joined{}, err)
 		return
 	}
@@ -148,8 +148,10 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	default:
 		m.interrupt(kerr.FencedInstanceID)
 		delete(g.byID, formerID)
+		g.fence, g.changed = "", g.changed || g.state == Stable
 	}
-	m.id, m.request, m.heard, g.byID[id] = id, r, now, m
+	m.id, m.request, g.byID[id] = id, r, m
+	m.hear(now)
 	if r.Instance != "" {
 		g.static[r.Instance] = m
 	}
@@ -190,11 +192,11 @@ func (g *group) completeJoin(now time.Time) {
 	if g.leader == nil || g.leader.joining == nil {
 		g.leader = g.members[first]
 	}
-	g.generation++
+	g.generation, g.fence = g.generation+1, ""
 	g.state, g.protocol, g.gather = CompletingRebalance, g.vote(), time.Time{}
 	g.setDeadline(now)
 	for _, m := range g.members {
-		if m.synced = false; m.joining != nil {
+		if m.synced, m.generation = false, 0; m.joining != nil {
 			m.joining(g.joined(m), nil)
 			m.joining, m.heard = nil, now
 		}

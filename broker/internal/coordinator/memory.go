@@ -50,6 +50,26 @@ func (c *charge) release() {
 	*c = charge{}
 }
 
+// account charges the memory and the quotas of a member to the owner of its next request. After an error, both are as before.
+func (c *Coordinator) account(m *member, r *JoinRequest, restored bool) error {
+	if m.uncount != nil && m.request.Owner.Name == r.Owner.Name {
+		return m.charge.set(&c.memory, r.Owner.Name, r.bytes())
+	}
+	uncount, err := c.Count(r.Owner.Name, restored)
+	if err != nil {
+		return err
+	}
+	if err := m.charge.set(&c.memory, r.Owner.Name, r.bytes()); err != nil {
+		uncount()
+		return err
+	}
+	if m.uncount != nil {
+		m.uncount()
+	}
+	m.uncount = uncount
+	return nil
+}
+
 // About how many bytes a member needs with a group of its own, and each item of its lists.
 const (
 	memberBytes = 2 << 10

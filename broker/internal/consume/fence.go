@@ -1,0 +1,87 @@
+package consume
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The coordinator checks that a client may commit, but the commit can reach the partition much later:
+//
+//	old coordinator:  accepts 10 from generation 1 ........................... delivers 10
+//	new coordinator:                  begins generation 2, accepts and delivers 90
+//
+// So the leader of the partition remembers which generation wrote last. To any other generation it only gives a ticket.
+// The coordinator then confirms that this generation is still current, and repeats the commit with the ticket. Each write
+// voids the ticket. A leader that remembers nothing gives tickets to all, so nothing has to be replicated.
+
+// Generation is the generation of a Kafka group for which a coordinator changes offsets.
+type Generation struct {
+	Fence  string // unique to the generation and its coordinator
+	Number uint64 // of the request; the coordinator counts them
+	Alone  bool   // the client is no member of the group
+
+	// Confirm returns nil if the generation is current at some time during the call. The offsets are about to change.
+	Confirm func(context.Context, []*Offset) error
+}
+
+// fence guards the offset of one consumer at a leader.
+type fence struct {
+	holder string // Generation.Fence of the last write
+	number uint64 // and its Generation.Number
+	ticket uint64 // never 0
+	since  time.Time
+}
+
+// fenceTime is how long a leader keeps a fence after its last write.
+const fenceTime = time.Minute
+
+// errOvertaken refuses a commit after a later one of its generation. Its client has usually given it up.
+var errOvertaken = &wire.Error{Code: wire.CodeFenced, Message: "a later commit of the group has arrived first"}
+
+// overtakenLocked reports whether a later request of the same generation has written.
+func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
+	f := a.fences[r.Name]
+	return f.holder == r.Fence && f.number > r.Number
+}
+
+// ticketLocked returns 0 if a request may write, and otherwise its ticket. The requests of older builds have no fence.
+func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
+	if _, has := a.fences[r.Name]; !has {
+		a.fenceLocked(&offsetsRequest{Name: r.Name})
+	}
+	if f := a.fences[r.Name]; r.Fence != "" && r.Fence != f.holder && q.Ticket != f.ticket {
+		return f.ticket
+	}
+	return 0
+}
+
+// fenceLocked notes a write of a generation. Nobody holds the fence "".
+func (a *Partition) fenceLocked(r *offsetsRequest) {
+	if a.fences == nil {
+		a.fences = make(map[string]fence)
+	}
+	a.fences[r.Name] = fence{r.Fence, r.Number, rand.Uint64() | 1, time.Now()}
+}
+
+// confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.
+func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*offsetAnswer) []*openOffset {
+	var fenced []*Offset
+	for _, o := range open {
+		if o.ticket = answers[o].Ticket; o.ticket != 0 {
+			fenced = append(fenced, o.Offset)
+		}
+	}
+	if len(fenced) == 0 {
+		return open
+	}
+	if err := g.Confirm(ctx, fenced); err != nil {
+		for _, o := range open {
+			o.Err = err
+		}
+		return nil
+	}
+	return open
+}

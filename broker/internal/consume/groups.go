@@ -1,0 +1,53 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// Groups returns the consumer groups and queues with a name, or all for "", at least once for each stream. The states have only their
+// settings and State.Kafka, so no leader reads its log. silent has the partitions for which no leader answers.
+func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, silent []admin.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	streams := cs.Catalog.State().Living()
+	found, _, answered, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Groups: true}, func(answered map[uint64]bool) bool {
+		return len(cs.unanswered(streams, answered)) == 0
+	})
+	found = slices.DeleteFunc(found, func(s State) bool { return s.Stream.Deleted != 0 })
+	return found, cs.unanswered(streams, answered)
+}
+
+// groupsHere answers Groups for the partitions that this node leads.
+func (cs *Consumers) groupsHere(name string) (all []State) {
+	type key struct {
+		stream uint64
+		name   string
+		kafka  bool
+	}
+	done := make(map[key]bool)
+	for _, p := range cs.replicas.Partitions.All() {
+		if p.Gone.Load() || !p.Raft.IsLeader() {
+			continue
+		}
+		st, a := p.Stream(), Of(p)
+		a.mu.Lock()
+		for _, c := range a.namedLocked(name) {
+			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
+				done[k] = true
+				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config}})
+			}
+		}
+		a.mu.Unlock()
+	}
+	return all
+}
+
+// ofKafkaLocked reports whether a Kafka client has committed for a consumer, and no native member has joined it since.
+func (a *Partition) ofKafkaLocked(c *consumers.Consumer) bool {
+	return c.Committed && c.Holder() == "" && a.groups[c.Name] == nil
+}

@@ -1,0 +1,135 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// Many Kafka applications choose a new group for each run, and leave thousands behind. If a node has that many idle groups,
+// its background work skips them: health checks, lag metrics and forecasts. Requests of operators still show them.
+
+const (
+	// mostIdle is how many idle groups a node watches.
+	mostIdle = 100
+	// A group is idle aloneFor after its last member or commit. If its uses span establishedAfter, it has more
+	// likely failed or runs daily, so it is idle only after establishedFor.
+	establishedAfter = 10 * time.Minute
+	establishedFor   = 48 * time.Hour
+)
+
+// idleGroups finds the Kafka groups that nobody uses.
+type idleGroups struct {
+	mu      sync.Mutex // guards the fields below; taken after Partition.mu
+	used    map[string]usedGroup
+	skipped map[string]bool // never changed, only replaced
+}
+
+type usedGroup struct{ first, last time.Time }
+
+// use notes that groups have a member or a commit.
+func (g *idleGroups) use(now time.Time, names ...string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.used == nil {
+		g.used = make(map[string]usedGroup)
+	}
+	for _, name := range names {
+		g.used[name] = usedGroup{cmp.Or(g.used[name].first, now), now}
+	}
+}
+
+// choose decides which groups the node skips. It keeps the map.
+func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for name, u := range g.used {
+		if quiet := now.Sub(u.last); quiet >= establishedFor {
+			delete(g.used, name)
+		} else if quiet < aloneFor || u.last.Sub(u.first) >= establishedAfter {
+			delete(groups, name)
+		}
+	}
+	if g.skipped = nil; len(groups) > mostIdle {
+		g.skipped = groups
+	}
+}
+
+func (g *idleGroups) current() map[string]bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.skipped
+}
+
+// findIdle looks for idle groups in the partitions that this node leads.
+func (cs *Consumers) findIdle(now time.Time) {
+	groups := make(map[string]bool, len(cs.idle.current()))
+	for _, p := range cs.replicas.Partitions.All() {
+		if p.Gone.Load() || !p.Raft.IsLeader() {
+			continue
+		}
+		a := Of(p)
+		a.mu.Lock()
+		for c := range a.state.All() {
+			if a.ofKafkaLocked(c) {
+				groups[c.Name] = true
+			}
+		}
+		a.mu.Unlock()
+	}
+	cs.idle.choose(now, groups)
+}
+
+// splitLocked returns the consumers that the node watches, in the order of their names, and some that it skips.
+func (a *Partition) splitLocked(mostSkipped int) (watched, skipped []*consumers.Consumer) {
+	idle := a.consumers.idle.current()
+	for c := range a.state.All() {
+		if !idle[c.Name] || !a.ofKafkaLocked(c) {
+			watched = append(watched, c)
+		} else if len(skipped) < mostSkipped {
+			skipped = append(skipped, c)
+		}
+	}
+	slices.SortFunc(watched, func(a, b *consumers.Consumer) int { return cmp.Compare(a.Name, b.Name) })
+	return watched, skipped
+}
+
+// Watched is States for the consumers that the node watches.
+func (a *Partition) Watched() []State {
+	watched, _ := a.splitStates(0)
+	return watched
+}
+
+// splitStates is splitLocked with the states of the consumers.
+func (a *Partition) splitStates(mostSkipped int) (watched, skipped []State) {
+	n := 0
+	all := a.statesOf(func() []*consumers.Consumer {
+		watched, skipped := a.splitLocked(mostSkipped)
+		n = len(watched)
+		return append(watched, skipped...)
+	})
+	for i := n; i < len(all); i++ {
+		all[i].Unwatched = true
+	}
+	return all[:n:n], all[n:]
+}
+
+// Watched is Routine with at most one idle group for each partition. At the coordinator, it also tells all nodes which
+// groups have members.
+func (cs *Consumers) Watched(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	r := consumersRequest{Routine: true, Watched: true}
+	for _, reader := range cs.Readers("") {
+		r.InUse = append(r.InUse, reader.Consumer)
+	}
+	r.InUse = slices.Compact(r.InUse)
+	found, silent, _ = cs.describe(ctx, r, cs.Catalog.State().Living()) // silent says more than the error
+	return found, silent
+}

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ListGroups returns the Kafka groups of which the client may know, by id: those with members, and the consumer groups
+// with offsets.
+func (c *Caller) ListGroups(ctx context.Context) (map[string]coordinator.Description, error) {
+	stored, err := c.storedGroups(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	groups := make(map[string]coordinator.Description)
+	return groups, c.engine.coordinate(func(t *tenure, _ time.Time) error {
+		for _, name := range slices.AppendSeq(slices.Collect(t.Names()), maps.Keys(stored)) {
+			if about := c.describe(t, name); about.State != coordinator.Empty || stored[name] != nil {
+				groups[t.idOf(name)] = about
+			}
+		}
+		return nil
+	})
+}
+
+// DescribeGroup describes the members of a Kafka group. It is Empty if it has none of which the client may know.
+func (c *Caller) DescribeGroup(id string) (about coordinator.Description, err error) {
+	err = c.engine.coordinate(func(t *tenure, _ time.Time) error {
+		about = c.describe(t, importnames.GroupName(id))
+		return nil
+	})
+	return about, err
+}
+
+// describe describes the groups with a name as one.
+func (c *Caller) describe(t *tenure, name string) coordinator.Description {
+	sum := coordinator.Description{State: coordinator.Empty}
+	for _, key := range t.Keys(name) {
+		if !c.sees(t, key) {
+			continue
+		}
+		if about := t.Describe(key); sum.State == coordinator.Empty {
+			sum = about
+		} else if about.ProtocolType == sum.ProtocolType {
+			sum.Members = append(sum.Members, about.Members...)
+		}
+	}
+	return sum
+}
+
+// WithOffsets returns those of the ids whose groups have offsets that the client may fetch.
+func (c *Caller) WithOffsets(ctx context.Context, ids []string) (map[string]bool, error) {
+	name := ""
+	if len(ids) == 1 {
+		name = importnames.GroupName(ids[0])
+	}
+	stored, err := c.storedGroups(ctx, name)
+	found := make(map[string]bool)
+	for _, id := range ids {
+		found[id] = stored[importnames.GroupName(id)] != nil
+	}
+	return found, err
+}
+
+// storedGroups returns the streams in which the client may fetch the offsets of a consumer group, or of each group for "".
+// For a partition without a leader, it relies on the records in the catalog. If those may be incomplete, it returns a retriable error.
+func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*cluster.Stream, error) {
+	en := c.engine
+	if err := c.May(auth.Describe, ""); err != nil {
+		return nil, err
+	}
+	reads := func(st *cluster.Stream, has *scope.Consumer) bool {
+		return scope.Authorize(c.MayUnaudited, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
+	}
+	groups := make(map[string]map[uint64]*cluster.Stream)
+	add := func(name string, st *cluster.Stream) {
+		if groups[name] == nil {
+			groups[name] = make(map[uint64]*cluster.Stream)
+		}
+		groups[name][st.ID] = st
+	}
+	found, silent := en.consumers.Groups(ctx, name)
+	if ctx.Err() != nil { // the node stops, so no leader may have been asked
+		return nil, kerr.NotCoordinator
+	}
+	for i := range found {
+		if s := &found[i]; s.Config.Kind == wire.KindPositions && reads(s.Stream, new(s.Scope().ToLook())) {
+			add(s.Name, s.Stream)
+		}
+	}
+	silent = slices.DeleteFunc(silent, func(p admin.SilentPartition) bool { return !reads(p.Stream, nil) })
+	return groups, en.coordinate(func(t *tenure, _ time.Time) error {
+		unknown := make(map[uint64]*cluster.Stream)
+		for _, p := range silent {
+			if !t.swept(p.Stream.ID) {
+				return consume.NoLeader(p.Stream, p.Partition)
+			}
+			unknown[p.Stream.ID] = p.Stream
+		}
+		for name, r := range t.recordsOf(name) {
+			for id := range r.Streams {
+				if st := unknown[id]; st != nil {
+					add(name, st)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// recordsOf returns the record of a name, or all for "".
+func (t *tenure) recordsOf(name string) map[string]*groupRecord {
+	if name == "" {
+		all := maps.Clone(t.records)
+		delete(all, unsweptName)
+		return all
+	}
+	if r := t.records[name]; r != nil {
+		return map[string]*groupRecord{name: r}
+	}
+	return nil
+}

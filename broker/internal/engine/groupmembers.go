@@ -1,0 +1,180 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// In the requests of this file, Group is the id that the client has sent. The engine replaces it by a key of the coordinator.
+
+// JoinGroup returns when the client is in a generation of a Kafka group.
+func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
+	en, id, name := c.engine, r.Group, importnames.GroupName(r.Group)
+	r.Owner, r.Streams = c.id, en.idsOf(r.Topics)
+	if err := c.mayUseOffsets(ctx, name, r.Topics, true); err != nil {
+		return coordinator.Joined{}, err
+	}
+	return await(ctx, en, name, func(t *tenure, now time.Time, answer func(coordinator.Joined, error)) (err error) {
+		member := coordinator.Ref{Group: t.KeyOf(name, r.Member), Member: r.Member}
+		if err := en.sameStreams(t, now, name, member); err != nil {
+			return err
+		}
+		if r.Group, err = c.groupFor(t, now, name, member, r.Topics); err != nil {
+			if _, final := errors.AsType[*GroupError](err); final && t.HasOwner(member.Group, c.id.Name) {
+				_ = t.Leave(now, member) // if it is a member, the others would wait for it
+			}
+			return err
+		}
+		if t.Join(now, r, answer); t.HasMembers(r.Group) {
+			t.noteClient(name, id)
+		}
+		return nil
+	})
+}
+
+// groupFor returns the key of the group that a client joins. If it belongs to several, it merges them.
+func (c *Caller) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref, topics []string) (string, error) {
+	keys := t.Related(name, c.id.Name, topics)
+	if t.Has(member.Group, member.Member) && !slices.Contains(keys, member.Group) {
+		keys = append(keys, member.Group)
+	}
+	if err := c.mayJoin(t, name, keys, topics); err != nil {
+		return "", err
+	}
+	if len(keys) == 0 {
+		return t.NewKey(name), nil
+	}
+	chosen := keys[max(slices.IndexFunc(keys, t.HasMembers), 0)]
+	for _, key := range keys {
+		if key != chosen && t.HasMembers(key) {
+			if err := t.Merge(now, chosen, key); err != nil {
+				return "", err
+			}
+		}
+	}
+	return chosen, nil
+}
+
+// SyncGroup returns the assignment of a member.
+func (c *Caller) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
+	return await(ctx, c.engine, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
+		if r.Ref, err = c.member(t, now, r.Ref); err == nil {
+			t.Sync(now, r, answer)
+		}
+		return err
+	})
+}
+
+// Heartbeat keeps a member alive.
+func (c *Caller) Heartbeat(r coordinator.Ref) error {
+	return c.engine.coordinate(func(t *tenure, now time.Time) (err error) {
+		if r, err = c.member(t, now, r); err != nil {
+			return err
+		}
+		return t.Heartbeat(now, r)
+	})
+}
+
+// LeaveGroup removes a member. If the client is not that member, the audit log gets a line.
+func (c *Caller) LeaveGroup(r coordinator.Ref) error {
+	name, own := importnames.GroupName(r.Group), false
+	err := c.engine.coordinate(func(t *tenure, now time.Time) (err error) {
+		if r, err = c.member(t, now, r); err != nil {
+			return err
+		}
+		own = r.Member != "" && t.HasOwner(r.Group, c.id.Name)
+		return t.Leave(now, r)
+	})
+	if err == nil && !own {
+		c.Acted(auth.ChangeConsumer, "", fmt.Sprintf("removes member %.200q from consumer %q", cmp.Or(r.Instance, r.Member), name), nil)
+	}
+	return err
+}
+
+// member returns r with the key of its group. It checks the permissions for each request, because ACLs and streams change.
+func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
+	name := importnames.GroupName(r.Group)
+	if r.Group = t.KeyOf(name, r.Member); r.Group == "" {
+		keys := slices.DeleteFunc(t.WithInstance(name, r.Instance), func(key string) bool { return !c.sees(t, key) })
+		if len(keys) == 0 {
+			return r, kerr.UnknownMemberID
+		}
+		r.Group = keys[max(slices.IndexFunc(keys, func(key string) bool { return t.HasOwner(key, c.id.Name) }), 0)]
+	}
+	err := c.engine.readsTopics(c.May, t.Topics(r.Group))
+	if err == nil {
+		return r, c.engine.sameStreams(t, now, name, r)
+	}
+	if errors.Is(err, auth.ErrDenied) && t.HasOwner(r.Group, c.id.Name) {
+		_ = t.Leave(now, r) // or the others would wait for it
+	}
+	return r, deniedGroup(name, err)
+}
+
+// idsOf returns the ids of the streams of those topics that exist.
+func (en *Engine) idsOf(topics []string) map[string]uint64 {
+	ids, state := make(map[string]uint64), en.Catalog.State()
+	for _, topic := range topics {
+		if st := state.Stream(topic); st != nil {
+			ids[topic] = st.ID
+		}
+	}
+	return ids
+}
+
+// sameStreams removes a member if one of its topics was recreated since it joined. Clients commit and fetch by the name of
+// a topic, so it would continue at its old offsets, and skip the records before them. As a new member, it asks for the offsets again.
+func (en *Engine) sameStreams(t *tenure, now time.Time, name string, r coordinator.Ref) error {
+	state := en.Catalog.State()
+	for topic, id := range t.Streams(r.Group, r.Member) {
+		if st := state.Stream(topic); st != nil && st.ID != id {
+			_ = t.Leave(now, r)
+			return groupError(kerr.UnknownMemberID, "The topic %s was deleted and recreated. The members of the group %s join again, and have no offsets there.", topic, name)
+		}
+	}
+	return nil
+}
+
+// await calls begin, which hands answer to the coordinator unless it returns an error. It waits for the answer, and then
+// until the catalog has the group.
+func await[T any](ctx context.Context, en *Engine, name string, begin func(t *tenure, now time.Time, answer func(T, error)) error) (none T, err error) {
+	type outcome struct {
+		value T
+		err   error
+	}
+	var asked *tenure
+	got := make(chan outcome, 1)
+	if err := en.coordinate(func(t *tenure, now time.Time) error {
+		asked = t
+		return begin(t, now, func(value T, err error) { got <- outcome{value, err} })
+	}); err != nil {
+		return none, err
+	}
+	select {
+	case o := <-got:
+		if o.err != nil {
+			return o.value, o.err
+		}
+		return o.value, en.durably(ctx, name, asked.continues)
+	case <-ctx.Done():
+		return none, kerr.NotCoordinator
+	}
+}
+
+// continues returns kerr.NotCoordinator unless t is the current tenure.
+func (t *tenure) continues(current *tenure, _ time.Time) error {
+	if t != current {
+		return kerr.NotCoordinator
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// A client may use a Kafka group if it may read all that the group reads, as for any other consumer. A group reads the
+// topics of its members, and those in which its members have committed.
+
+// NameAsTopic returns what stands for the topics of a group that reads none. It needs the permission to read the subject
+// with the name of the group, whichever stream has that name.
+func NameAsTopic(id string) string { return noStream + importnames.GroupName(id) }
+
+// noStream is in the name of no stream.
+const noStream = "/"
+
+// readsTopics returns an error unless a client may read all of these topics.
+func (en *Engine) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
+	state := en.Catalog.State()
+	for topic := range topics {
+		subjects := []string{strings.TrimPrefix(topic, noStream)}
+		if st := state.Stream(topic); st != nil {
+			subjects = st.AllSubjects()
+		}
+		if err := may(auth.Read, "", subjects...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sees reports whether the client may know of the members of a group.
+func (c *Caller) sees(t *tenure, key string) bool {
+	for range t.Topics(key) {
+		return c.engine.readsTopics(c.MayUnaudited, t.Topics(key)) == nil
+	}
+	return t.HasOwner(key, c.id.Name) || c.ReadsAll()
+}
+
+// deniedGroup returns the error for a client that may not read a topic of a group. Other errors stay as they are.
+func deniedGroup(name string, err error) error {
+	if !errors.Is(err, auth.ErrDenied) {
+		return err
+	}
+	return groupError(kerr.GroupAuthorizationFailed, "To use the group %s, a client must be allowed to read all its topics, "+
+		"or its name if it reads no topics, as in Kafka Connect: %v", name, err)
+}
+
+// mayJoin returns an error unless the client and the members of some groups may read each other's topics. Any of them may
+// have to assign the partitions.
+func (c *Caller) mayJoin(t *tenure, name string, keys, topics []string) error {
+	all := slices.Clone(topics)
+	for _, key := range keys {
+		all = slices.AppendSeq(all, t.Topics(key))
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
+	if err := c.engine.readsTopics(c.May, slices.Values(all)); err != nil {
+		return deniedGroup(name, err)
+	}
+	for _, key := range keys {
+		added := slices.DeleteFunc(slices.Clone(all), func(topic string) bool { return slices.Contains(t.Subscribed(name, topic), key) })
+		if len(added) == 0 {
+			continue
+		}
+		for _, owner := range t.Owners(key) {
+			if c.engine.lacks(owner, added...) {
+				return c.groupTaken(name, "has a member that may not read all topics of this client")
+			}
+		}
+	}
+	return nil
+}
+
+// lacks reports whether another client may not read some of the topics.
+func (en *Engine) lacks(id auth.Identity, topics ...string) bool {
+	return errors.Is(en.readsTopics(en.As(id).MayUnaudited, slices.Values(topics)), auth.ErrDenied)
+}
+
+// groupTaken refuses a client that would disturb the members of a group.
+func (c *Caller) groupTaken(name, reason string) error {
+	err := &auth.DeniedError{Identity: c.id.String(), Action: auth.ChangeConsumer, Resource: name, Advice: "the group " + reason}
+	c.engine.guard.Audit.Refused(&c.id, auth.ChangeConsumer, name, err)
+	return groupError(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
+}
+
+// mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
+// the client may not read. A client that joins must also not lock that identity out.
+func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
+	en, locksOut := c.engine, false
+	check := func(may scope.Rights) error {
+		return en.coordinate(func(t *tenure, _ time.Time) error {
+			r, state := t.records[name], en.Catalog.State()
+			theirs := r.readWith(state, topics, c.id.Name)
+			locksOut = joins && en.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
+				id := auth.Identity{Name: owner}
+				return owner != c.id.Name && en.lacks(id, topics...) && !en.lacks(id, theirs...)
+			})
+			return en.readsTopics(may, slices.Values(theirs))
+		})
+	}
+	if err := check(c.MayUnaudited); !errors.Is(err, auth.ErrDenied) && !locksOut {
+		return err
+	}
+	en.reconcileGroups(ctx, name) // an operator may have removed the offsets
+	if err := check(c.May); err != nil || !locksOut {
+		return deniedGroup(name, err)
+	}
+	return c.groupTaken(name, "has the offsets of another client, which may not read all topics of this one")
+}
+
+// ownersOf returns the owners of the offsets in topics; see groupRecord.Streams. r may be nil.
+func (r *groupRecord) ownersOf(state *cluster.State, topics []string) (owners []string) {
+	for _, topic := range topics {
+		if st := state.Stream(topic); r != nil && st != nil && r.Streams[st.ID] != "" && !slices.Contains(owners, r.Streams[st.ID]) {
+			owners = append(owners, r.Streams[st.ID])
+		}
+	}
+	return owners
+}
+
+// readWith returns all topics of the groups that have offsets in the given ones, except those of one owner. r may be nil.
+func (r *groupRecord) readWith(state *cluster.State, topics []string, except string) (found []string) {
+	if owners := r.ownersOf(state, topics); len(owners) > 0 {
+		for id, owner := range r.Streams {
+			if st := state.Streams[id]; st != nil && st.Deleted == 0 && owner != except && slices.Contains(owners, owner) {
+				found = append(found, st.Name)
+			}
+		}
+	}
+	return found
+}

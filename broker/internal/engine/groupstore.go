@@ -1,0 +1,212 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/klauspost/compress/s2"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// groupRecord is what the catalog has about the Kafka groups with one name: JSON, compressed as an S2 block. The offsets
+// are in the partitions.
+type groupRecord struct {
+	ID *[]byte `json:",omitempty"` // the group's id in Kafka, if that is not the name
+
+	// Streams has the ids of the streams with offsets. The streams of one group have the same value: the identity of its
+	// first member that committed, or "" if none has.
+	Streams map[uint64]string `json:",omitempty"`
+
+	// Until is a time after which the name had no member and no commit, in Unix ms. It is 0 while there are members.
+	Until int64 `json:",omitempty"`
+
+	// Wide says that a native consumer has the name, and filters that reach beyond its stream. Then a first commit must
+	// wait for all streams, because that consumer may hold the name; see consume/elsewhere.go.
+	Wide bool `json:",omitempty"`
+
+	Groups []coordinator.Saved `json:",omitempty"` // only in the catalog
+
+	pinned time.Time // until then, a commit may be on its way to one of Streams
+}
+
+// storeTime bounds the wait for one write.
+const storeTime = 10 * time.Second
+
+// groupWrite is a write of records to the catalog.
+type groupWrite struct {
+	names map[string]bool
+	done  chan struct{}
+	err   error // valid after done
+}
+
+func (w *groupWrite) finish(err error) {
+	w.err = err
+	close(w.done)
+}
+
+// changed returns the record of a name, which the caller may change, and adds it to the next write.
+func (t *tenure) changed(name string) *groupRecord {
+	if t.next == nil {
+		t.next = &groupWrite{names: make(map[string]bool), done: make(chan struct{})}
+	}
+	if t.next.names[name] = true; t.records[name] == nil {
+		t.records[name] = &groupRecord{Streams: make(map[uint64]string)}
+	}
+	return t.records[name]
+}
+
+// noteClient notes that a client has joined a group or committed. It keeps the id of the group for listings.
+func (t *tenure) noteClient(name, id string) {
+	if !t.used { // the catalog may lack all records
+		for name := range t.records {
+			t.changed(name)
+		}
+		t.used = true
+	}
+	if r := t.records[name]; id != name && (r == nil || r.ID == nil) {
+		t.changed(name).ID = new([]byte(id))
+	}
+}
+
+// idOf returns the id of the group with a name.
+func (t *tenure) idOf(name string) string {
+	if r := t.records[name]; r != nil && r.ID != nil {
+		return string(*r.ID)
+	}
+	return name
+}
+
+// durably is coordinate, and then waits until the catalog has all changes to a name. So the next coordinator never
+// continues a generation that this one has replaced.
+func (en *Engine) durably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
+	var awaited *groupWrite
+	err := en.coordinate(func(t *tenure, now time.Time) error {
+		err := do(t, now)
+		for _, w := range []*groupWrite{t.writing, t.next} {
+			if w != nil && w.names[name] {
+				awaited = w
+			}
+		}
+		return err
+	})
+	if err != nil || awaited == nil {
+		return err
+	}
+	select {
+	case <-awaited.done:
+		return awaited.err
+	case <-ctx.Done():
+		return kerr.NotCoordinator
+	}
+}
+
+// storeGroups writes records until none has changed. After a failure, the coordinator begins again from the catalog.
+func (en *Engine) storeGroups() {
+	g := &en.groups
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for t := g.tenure; t != nil && t.next != nil; t = g.tenure {
+		t.writing, t.next = t.next, nil
+		records := t.copyRecords(t.writing.names, en.Config().Clock())
+		var err error
+		if t.used || en.Config().KafkaGroupExpiry > 0 {
+			g.mu.Unlock()
+			err = en.writeGroups(t, records)
+			g.mu.Lock()
+		}
+		if err != nil {
+			en.Log.Debug("the catalog has not stored the Kafka groups", zap.Error(err))
+			if err = kerr.NotCoordinator; g.tenure == t {
+				g.resignLocked()
+			}
+		}
+		t.writing.finish(err)
+		t.writing = nil
+	}
+	g.storing = false
+}
+
+// copyRecords brings the records of names up to date, and returns copies with their members. nil stands for no record.
+func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]*groupRecord {
+	copies := make(map[string]*groupRecord, len(names))
+	for name := range names {
+		r, saved := t.records[name], t.Save(name)
+		switch {
+		case len(saved) > 0:
+			r.Until = 0
+		case len(r.Streams) == 0 && !r.Wide && name != unsweptName:
+			delete(t.records, name)
+			copies[name] = nil
+			continue
+		case r.Until == 0:
+			r.Until = clock.UnixMilli()
+		}
+		copies[name] = &groupRecord{ID: r.ID, Streams: maps.Clone(r.Streams), Until: r.Until, Wide: r.Wide, Groups: saved}
+	}
+	return copies
+}
+
+// writeGroups stores records, as far as they fit. While some node cannot read them, they exist only in memory.
+func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error {
+	state := en.Catalog.State()
+	if state.AllRead(cluster.FormatKafka) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(en.Ctx, storeTime)
+	defer cancel()
+	room := newGroupRoom(state.KafkaGroups, t.saved)
+	entry, size := make(map[string][]byte), 0
+	for name, r := range records {
+		data, cut := room.encode(name, r)
+		if cut {
+			en.Log.Warn("the catalog has no room for the members of a Kafka group, so it will rebalance when the coordinator changes",
+				zap.String("group", name))
+		}
+		if bytes.Equal(data, state.KafkaGroups[name]) {
+			continue
+		}
+		if entry[name], size = data, size+len(name)+len(data); size >= mostRecordBytes {
+			if err := en.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
+				return err
+			}
+			entry, size = make(map[string][]byte), 0
+		}
+	}
+	if size == 0 {
+		return nil
+	}
+	return en.Catalog.StoreKafkaGroups(ctx, t.term, entry)
+}
+
+// loadGroups fills a new tenure from the catalog.
+func (en *Engine) loadGroups(t *tenure) {
+	t.records, t.saved = make(map[string]*groupRecord), make(map[string]savedSize)
+	t.used = len(en.Catalog.State().KafkaGroups) > 0
+	for name, data := range en.Catalog.State().KafkaGroups {
+		r := &groupRecord{Streams: make(map[uint64]string)}
+		plain, err := s2.Decode(nil, data)
+		if err == nil {
+			err = json.Unmarshal(plain, r)
+		}
+		for i := range r.Groups {
+			err = errors.Join(err, t.Restore(t.began, name, &r.Groups[i]))
+		}
+		if err != nil {
+			en.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
+		}
+		if t.records[name] = r; err != nil || r.Until == 0 && r.Groups == nil {
+			t.changed(name)
+		}
+		if r.Groups != nil {
+			t.saved[name], r.Groups = savedSize{r.owner(), len(name) + len(data)}, nil
+		}
+	}
+}

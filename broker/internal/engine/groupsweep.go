@@ -1,0 +1,217 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+const (
+	// sweepEvery is how often the coordinator compares its records with the partitions, unless groups expire sooner.
+	sweepEvery = 10 * time.Minute
+	// sweepAgain is the time until the next sweep while a stream has answered none.
+	sweepAgain = 5 * time.Second
+	// sweepsPerExpiry is how many sweeps there are within Config.KafkaGroupExpiry, at least.
+	sweepsPerExpiry = 10
+	// expiriesAtOnce is how many groups the coordinator deletes at a time.
+	expiriesAtOnce = 32
+)
+
+// groupExpiry is the identity of an expiry in the audit log.
+var groupExpiry = &auth.Identity{Name: "kafka.group-expiry", Method: "expiry"}
+
+// sweepTime returns the time between two sweeps.
+func (en *Engine) sweepTime() time.Duration {
+	return min(cmp.Or(en.Config().KafkaGroupExpiry/sweepsPerExpiry, sweepEvery), sweepEvery)
+}
+
+// SweepGroups keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
+func (en *Engine) SweepGroups() {
+	for range en.Every(time.Second) {
+		due := false
+		_ = en.coordinate(func(t *tenure, now time.Time) error {
+			if latest := now.Add(en.sweepTime()); latest.Before(t.sweep) { // the setting has changed
+				t.sweep = latest
+			}
+			if due = !now.Before(t.sweep) && en.Catalog.State().AllRead(cluster.FormatKafka) == nil; due {
+				t.sweep = now.Add(en.sweepTime())
+			}
+			return nil
+		})
+		if due {
+			en.expireGroups(en.reconcileGroups(en.Ctx, ""))
+		}
+	}
+}
+
+// noteUse postpones the expiry of a group. It rounds the time up, so that most commits need no write to the catalog.
+func (en *Engine) noteUse(t *tenure, name string) {
+	if r, clock := t.records[name], en.Config().Clock(); r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
+		t.changed(name).Until = clock.Add(en.sweepTime()).UnixMilli()
+	}
+}
+
+// noteStream notes that a group has offsets in a stream. If that is new, the time until its expiry begins again.
+func (t *tenure) noteStream(name string, stream uint64, owner string) {
+	if r := t.records[name]; r != nil {
+		if has, known := r.Streams[stream]; known && (has != "" || owner == "") {
+			return
+		}
+	}
+	r := t.changed(name)
+	r.Streams[stream], r.Until = owner, 0
+}
+
+// unsweptName names the record whose Streams have not answered any sweep, so they may have groups that lack a record. It
+// exists from the first sweep on. In later streams, each first commit adds its stream to the record of its group.
+const unsweptName = "/unswept"
+
+// swept reports whether all Kafka groups with offsets in a stream have it in their records.
+func (t *tenure) swept(stream uint64) bool {
+	r := t.records[unsweptName]
+	if r == nil {
+		return false
+	}
+	_, unswept := r.Streams[stream]
+	return !unswept
+}
+
+// sweptAll is swept for all streams.
+func (t *tenure) sweptAll() bool {
+	return t.records[unsweptName] != nil && len(t.records[unsweptName].Streams) == 0
+}
+
+// noteSweep notes a sweep that all streams have answered, except the silent ones.
+func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
+	unswept := make(map[uint64]string)
+	for id := range silent {
+		if !t.swept(id) {
+			unswept[id], t.sweep = "", now.Add(sweepAgain)
+		}
+	}
+	t.changed(unsweptName).Streams = unswept
+}
+
+// storedName is what the partitions have under one name.
+type storedName struct {
+	streams map[uint64]*cluster.Stream // with offsets of Kafka clients
+	used    bool                       // by a native member, a mirror or a restore
+	wide    bool                       // see groupRecord.Wide
+}
+
+func byName(found []consume.State) map[string]storedName {
+	names := make(map[string]storedName)
+	for i := range found {
+		s, n := &found[i], names[found[i].Name]
+		if n.streams == nil {
+			n.streams = make(map[uint64]*cluster.Stream)
+		}
+		if s.Kafka {
+			n.streams[s.Stream.ID] = s.Stream
+		}
+		n.used = n.used || !s.Kafka || s.Stream.Restoring
+		n.wide = n.wide || !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
+		names[s.Name] = n
+	}
+	return names
+}
+
+// reconcileGroups makes the record of a name, or all for "", agree with the partitions. Offsets also come from older builds
+// and backups, and operators remove them. It returns the streams of the groups that may expire: only Kafka clients use
+// them, and all their partitions have answered.
+func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*cluster.Stream) {
+	began := time.Now()
+	found, silent := en.consumers.Groups(ctx, name)
+	names, unknown := byName(found), make(map[uint64]bool)
+	for _, p := range silent {
+		unknown[p.Stream.ID] = true
+	}
+	unused = make(map[string]map[uint64]*cluster.Stream)
+	_ = en.coordinate(func(t *tenure, now time.Time) error {
+		if t.began.After(began) { // the answers may lack what the last coordinator has stored
+			return nil
+		}
+		if name == "" {
+			t.noteSweep(now, unknown)
+		}
+		for name, n := range names {
+			for id := range n.streams {
+				t.noteStream(name, id, "")
+			}
+			if n.wide && t.records[name] == nil {
+				t.changed(name)
+			}
+		}
+		for name, r := range t.recordsOf(name) {
+			n, complete := names[name], true
+			for id := range r.Streams {
+				if unknown[id] {
+					complete = false
+				} else if n.streams[id] == nil && r.pinned.Before(began) {
+					delete(t.changed(name).Streams, id)
+				}
+			}
+			// The catalog lacks a record if there was no room, or an older node.
+			if wide := n.wide || r.Wide && len(silent) > 0; wide != r.Wide || en.Catalog.State().KafkaGroups[name] == nil {
+				t.changed(name).Wide = wide
+			}
+			if n.used && len(r.Streams) > 0 {
+				en.noteUse(t, name)
+			} else if complete && len(n.streams) > 0 {
+				unused[name] = n.streams
+			}
+		}
+		return nil
+	})
+	return unused
+}
+
+// expired returns nil if a group has had no member and no commit for Config.KafkaGroupExpiry. After an outage, its clients
+// first get time to return.
+func (en *Engine) expired(t *tenure, now time.Time, name string) error {
+	r, expiry, clock := t.records[name], en.Config().KafkaGroupExpiry, en.disk.Trusted.Load()
+	if r == nil || r.Until == 0 || len(t.Keys(name)) > 0 || expiry == 0 || clock == nil ||
+		clock.Sub(time.UnixMilli(r.Until)) < expiry || now.Sub(t.began) < min(expiry, sweepEvery) {
+		return kerr.NonEmptyGroup
+	}
+	return nil
+}
+
+// expireGroups deletes the offsets of those groups that have expired.
+func (en *Engine) expireGroups(unused map[string]map[uint64]*cluster.Stream) {
+	expiry := en.Config().KafkaGroupExpiry
+	if expiry == 0 || len(unused) == 0 || !en.disk.MayDelete() {
+		return
+	}
+	node := consume.Applicant{May: func(auth.Action, string, ...string) error { return nil }}
+	var all errgroup.Group
+	all.SetLimit(expiriesAtOnce)
+	for name, streams := range unused {
+		expired := func(t *tenure, now time.Time) error { return en.expired(t, now, name) }
+		if en.coordinate(expired) != nil {
+			continue
+		}
+		all.Go(func() error {
+			offsets := offsetsIn(maps.Values(streams))
+			_ = en.removeOffsetsIf(en.Ctx, name, offsets, node, expired) // the next sweep tries again
+			if slices.ContainsFunc(offsets, func(o *consume.Offset) bool { return o.Found && o.Err == nil }) {
+				en.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
+				en.guard.Audit.Acted(groupExpiry, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
+			}
+			return nil
+		})
+	}
+	_ = all.Wait()
+}

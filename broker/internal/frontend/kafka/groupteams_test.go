@@ -1,0 +1,156 @@
+package kafka_test
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+func TestGroupsOfTeams(t *testing.T) {
+	t.Parallel()
+	ca, audit := NewCA(t), filepath.Join(t.TempDir(), "audit")
+	n := StartSecure(t, ca, withDoor, func(c *env.Config) { c.AuditLog = audit })
+	for _, name := range []string{"pay.in", "pay.out", "web.in", "shared"} {
+		CreateOn(t, n, cluster.StreamSpec{Name: name, Subjects: []string{name}})
+	}
+	certs := make(map[string]string)
+	for _, who := range []string{"pay", "pay2", "pay3", "web", "web2"} {
+		certs[who] = ca.Client(who)
+		AddRules(t, n, Allow(Role(who), auth.RightRead, who[:3]+".>"), Allow(Role(who), auth.RightRead, "shared"))
+	}
+	as := func(t *testing.T, who string) *groupClient { return dialGroup(t, n, path.Base(t.Name()), certs[who]) }
+	audited := func(t *testing.T, text string) {
+		t.Helper()
+		Eventually(t, "the audit log has "+text, func() bool {
+			lines, _ := os.ReadFile(audit)
+			return strings.Contains(string(lines), text)
+		})
+	}
+
+	t.Run("one-name", func(t *testing.T) {
+		pay, web, idle := as(t, "pay"), as(t, "web"), as(t, "web2")
+		idle.lead()
+		web.lead("web.in")
+		pay.is(pay.commit("pay.in", 0, 1, ""), nil)
+		pay.lead("pay.in", "shared")
+		web.is(web.commit("shared", 0, 9, ""), kerr.GroupAuthorizationFailed)
+		for _, g := range []*groupClient{pay, web, idle} {
+			g.is(g.heartbeat(), nil)
+		}
+		if about := pay.describe(); len(about.Members) != 1 || about.Members[0].MemberID != pay.member {
+			t.Errorf("a team sees %+v", about)
+		}
+		web.member = pay.member
+		web.is(web.leave(), kerr.GroupAuthorizationFailed)
+		pay.is(pay.heartbeat(), nil)
+		audited(t, "has other members for a topic")
+	})
+
+	t.Run("shared-topic", func(t *testing.T) {
+		pay, web := as(t, "pay"), as(t, "web")
+		pay.lead("pay.in", "shared")
+		pay.is(pay.commit("pay.in", 0, 1, ""), nil)
+		pay.is(pay.commit("shared", 0, 2, ""), nil)
+		pay.is(pay.leave(), nil)
+		for _, code := range []int16{web.beginJoin("shared")().ErrorCode, web.commit("shared", 0, 9, ""), web.delete(), web.deleteOffset("shared")} {
+			web.is(code, kerr.GroupAuthorizationFailed)
+		}
+		pay = as(t, "pay2")
+		pay.has("shared", 0, 2, "")
+		pay.is(pay.delete(), nil)
+		Eventually(t, "the name is free", func() bool { return web.commit("shared", 0, 9, "") == 0 })
+	})
+
+	t.Run("owner-restarts", func(t *testing.T) {
+		pay, web := as(t, "pay"), as(t, "web")
+		pay.lead("shared")
+		pay.is(pay.commit("shared", 0, 2, ""), nil)
+		pay.is(pay.leave(), nil)
+		web.is(web.beginJoin("shared", "web.in")().ErrorCode, kerr.GroupAuthorizationFailed)
+		as(t, "pay2").lead("shared", "pay.in")
+	})
+
+	t.Run("groups-merge", func(t *testing.T) {
+		in, out, both := as(t, "pay"), as(t, "pay2"), as(t, "pay3")
+		in.lead("pay.in")
+		out.lead("pay.out")
+		out.lead("pay.out") // its second generation
+		first := both.beginJoin("pay.in", "pay.out")
+		Eventually(t, "the third member waits", func() bool { return in.heartbeat() == kerr.RebalanceInProgress.Code })
+		out.is(out.commit("pay.out", 0, 1, ""), nil)
+		out.is(out.heartbeat(), kerr.RebalanceInProgress)
+		second := out.beginJoin("pay.out")
+		if led := in.beginJoin("pay.in")(); len(led.Members) != 3 || first().Generation != led.Generation || second().Generation != led.Generation {
+			t.Errorf("the leader gets %+v", led)
+		}
+	})
+
+	t.Run("pay.connect", func(t *testing.T) {
+		CreateOn(t, n, cluster.StreamSpec{Name: "pay.connect", Subjects: []string{"web.other"}})
+		for who, want := range map[string]error{"pay": kerr.MemberIDRequired, "web": kerr.GroupAuthorizationFailed} {
+			g := as(t, who)
+			req := g.joinRequest()
+			req.ProtocolType = "connect"
+			g.is(g.send(req)().(*kmsg.JoinGroupResponse).ErrorCode, want)
+		}
+	})
+
+	t.Run("quota", func(t *testing.T) {
+		certs["few"] = ca.Client("few")
+		AddRules(t, n, Allow("few", auth.RightRead, "shared"))
+		if err := n.Catalog.SetQuota(t.Context(), auth.Quota{Who: "few", Limits: auth.Amounts{auth.Subscriptions: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		first, second, operator := as(t, "few"), as(t, "few"), as(t, "pay")
+		first.instance, operator.instance = new("pod-1"), new("pod-1")
+		first.lead("shared")
+		second.is(second.beginJoin("shared")().ErrorCode, kerr.CoordinatorNotAvailable)
+		first.is(first.heartbeat(), nil)
+		first.lead("shared")
+		operator.is(operator.leave(), nil)
+		audited(t, `removes member \"pod-1\" from consumer \"quota\"`)
+		as(t, "few").lead("shared")
+	})
+}
+
+// The first commit of a team waits for a stream without a leader only if a consumer there holds the name.
+func TestNewGroupBesideSilentStream(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3, withDoor, func(c *env.Config) { c.KafkaGroupExpiry = 10 * time.Second }) // for frequent sweeps
+	n := coordinatorOf(t, nodes)
+	down := without(nodes, n)[0]
+	CreateOn(t, n, cluster.StreamSpec{Name: "pay", Subjects: []string{"pay"}, Replicas: 3})
+	var lone *cluster.Stream
+	for i := 0; lone == nil || lone.Partitions[0].Nodes[0] != down.Identity.Node; i++ {
+		lone = CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("lone", i), Replicas: 1})
+	}
+	LeaderOf(t, nodes, lone)
+	PutConsumer(t, down, lone.ID, "audit", Positions(">"))
+	AddRules(t, n, Allow("pay", auth.RightRead, "pay"))
+	cert := ca.Client("pay")
+	commit := func(group string) int16 {
+		return dialGroup(t, coordinatorOf(t, nodes), group, cert).commit("pay", 0, 0, "")
+	}
+	Eventually(t, "the coordinator knows the consumers", func() bool {
+		return commit("first") == 0 && n.Catalog.State().KafkaGroups["audit"] != nil
+	})
+	StopNode(t, down)
+	nodes = without(nodes, down)
+	Eventually(t, "a new group commits", func() bool { return commit("second") == 0 })
+	if err := kerr.ErrorForCode(commit("audit")); !kerr.IsRetriable(err) {
+		t.Errorf("a commit for the consumer of another stream: %v", err)
+	}
+}
