@@ -17,8 +17,14 @@ import (
 
 // In the requests of this file, Group is the id that the client has sent. The engine replaces it by a key of the coordinator.
 
+// As in Kafka, the group with the empty id can have offsets, but no members.
+var errNoGroupID = groupError(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
+
 // JoinGroup returns when the client is in a generation of a Kafka group.
 func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
+	if r.Group == "" {
+		return coordinator.Joined{}, errNoGroupID
+	}
 	en, id, name := c.engine, r.Group, importnames.GroupName(r.Group)
 	r.Owner, r.Streams = c.id, en.idsOf(r.Topics)
 	if err := c.mayUseOffsets(ctx, name, r.Topics, true); err != nil {
@@ -103,6 +109,9 @@ func (c *Caller) LeaveGroup(r coordinator.Ref) error {
 
 // member returns r with the key of its group. It checks the permissions for each request, because ACLs and streams change.
 func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
+	if r.Group == "" {
+		return r, errNoGroupID
+	}
 	name := importnames.GroupName(r.Group)
 	if r.Group = t.KeyOf(name, r.Member); r.Group == "" {
 		keys := slices.DeleteFunc(t.WithInstance(name, r.Instance), func(key string) bool { return !c.sees(t, key) })

@@ -267,6 +267,7 @@ func TestGroupsOnOneNode(t *testing.T) {
 			t.Error(*found.ErrorMessage)
 		}
 		g.is(g.beginJoin("orders")().ErrorCode, kerr.InvalidGroupID)
+		g.is(g.heartbeat(), kerr.InvalidGroupID)
 		said(t, "A member needs a group. Set group.id.")
 		g.group = "picky"
 		req := g.joinRequest("orders")

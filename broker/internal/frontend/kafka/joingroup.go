@@ -19,9 +19,6 @@ import (
 // consumerProtocol is the protocol type of groups that read topics.
 const consumerProtocol = "consumer"
 
-// As in Kafka, the group with the empty id can have offsets, but no members.
-var errNoGroupID = refused(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
-
 func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupResponse) {
 	r := coordinator.JoinRequest{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), NeedsID: req.Version >= 4,
 		ClientID: c.clientID, Host: "/" + c.id.Remote.Addr().String(), ProtocolType: req.ProtocolType,
@@ -31,10 +28,7 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		r.Topics = append(r.Topics, subscribed(req, p.Metadata)...)
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
-	joined, err := coordinator.Joined{}, errNoGroupID
-	if r.Group != "" {
-		joined, err = c.caller.JoinGroup(c.ctx, r)
-	}
+	joined, err := c.caller.JoinGroup(c.ctx, r)
 	resp.Generation, resp.MemberID = -1, cmp.Or(joined.Member, req.MemberID)
 	if resp.ErrorCode = c.memberCode(explainJoin(&r, err)); err != nil {
 		return
