@@ -89,13 +89,16 @@ type Stamped struct {
 	Time   int64
 }
 
-// FindTimestamp returns the first record that readers get whose own timestamp is ms or later, or nil. It passes over
-// lost records. Errors: those of Reader.Next and of ctx.
-func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped, err error) {
+// FindTimestamp returns the first record that readers get whose own timestamp is ms or later, or nil. Lost records that
+// may have such a timestamp are an error, until an operator dismisses the loss. Errors: those of Reader.Next and of ctx.
+func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped, _ error) {
 	for from, high := p.Start(), p.High(); from < high && found == nil; {
-		limit := high
+		limit, err := p.beforeLoss(from, high) // the index takes skipped offsets for an ordinary gap
+		if err != nil {
+			return nil, err
+		}
 		if c := p.Tier.State().Find(storage.Offset(from)); c != nil {
-			if limit = min(high, uint64(c.End)); c.Newest != 0 && c.Newest < ms {
+			if limit = min(limit, uint64(c.End)); c.Newest != 0 && c.Newest < ms {
 				from = limit
 				continue
 			}
@@ -104,7 +107,7 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 			found, err = p.firstSince(s, ms)
 			return found != nil, err
 		})
-		if gap := Unread(err); gap.Final() && gap.End > from {
+		if gap := Unread(err); gap.End > from && (gap.Why == Deleted || p.dismissed(gap)) {
 			limit = gap.End
 		} else if err != nil {
 			return nil, err
@@ -112,6 +115,12 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 		from = limit
 	}
 	return found, nil
+}
+
+// dismissed reports whether the records of gap are lost, and an operator has accepted that.
+func (p *Partition) dismissed(gap ReadError) bool {
+	l := p.placed().LossOf(gap.Start, gap.End)
+	return gap.Why == Lost && l != nil && l.Dismissed
 }
 
 // firstSince does what FindTimestamp does, by reading one span.

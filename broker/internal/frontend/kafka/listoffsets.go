@@ -44,7 +44,9 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
-				one.ErrorCode = c.code(offsetAt(seeking, confirmed[j], asked.Timestamp, one))
+				err := offsetAt(seeking, confirmed[j], asked.Timestamp, one)
+				confirmed[j].YieldIfDamaged(err)
+				one.ErrorCode = c.code(err)
 			}
 		}
 		confirmed = confirmed[len(t.Partitions):]

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -133,4 +134,50 @@ func TestSeekByTimestampInObjectStorage(t *testing.T) {
 	if read := n.Replicas.Tiering.Measure().ReadBytes; got.ErrorCode != 0 || got.Offset != -1 || read > 0 {
 		t.Fatalf("%+v after %d bytes from object storage", got, read)
 	}
+}
+
+// stopsAtLoss checks seeks in a topic that has lost the record between those with the timestamps 1000 and 1002.
+func stopsAtLoss(t *testing.T, n *node.Node) {
+	t.Helper()
+	c := dialRaw(t, n)
+	if got := c.offsetAt("orders", 1000); got.ErrorCode != 0 || got.Offset != 0 {
+		t.Fatalf("before the loss: %+v", got)
+	}
+	wantCode(t, c.offsetAt("orders", 1001).ErrorCode, nil, kerr.KafkaStorageError, "")
+	nodetest.Eventually(t, "a seek passes the dismissed loss", func() bool {
+		p := n.Catalog.State().Stream("orders").Partitions[0]
+		return n.Catalog.DismissLosses(t.Context(), p.Group, p.Losses) == nil && c.offsetAt("orders", 1001).Offset == 2
+	})
+}
+
+func TestSeekStopsAtCorruptRecords(t *testing.T) {
+	dir := t.TempDir()
+	n := nodetest.StartNode(t, dir, withDoor)
+	st, c := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"}), dialRaw(t, n)
+	for i, value := range []string{"first", "corrupt", "last"} {
+		c.stores("orders", batchOf(kmsg.Record{TimestampDelta64: int64(i), Value: []byte(value)}), int64(i))
+	}
+	p := nodetest.ReplicaOn(t, n, st)
+	nodetest.StopNode(t, n)
+	nodetest.Harm(t, n, p, "corrupt")
+	stopsAtLoss(t, nodetest.StartNode(t, dir, withDoor))
+}
+
+func TestSeekStopsAtSkippedOffsets(t *testing.T) {
+	n := loneNode(t)
+	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true})
+	r := admin.Restore{Stream: st.ID, LostStart: 1, LostEnd: 2}
+	for _, offset := range []uint64{0, 2} {
+		var b wire.Builder
+		b.Reset(nil, wire.MaxBatch)
+		if err := b.Append("orders", nil, nil, nil, 1000+int64(offset)); err != nil {
+			t.Fatal(err)
+		}
+		r.Runs = (&wire.Run{Base: offset, Epoch: 1, Time: 1000, Batches: b.Finish(0, false)}).AppendTo(r.Runs)
+	}
+	if _, err := nodetest.Operator(n).Restore(t.Context(), r); err != nil {
+		t.Fatal(err)
+	}
+	wantCode(t, dialRaw(t, n).offsetAt("orders", 2000).ErrorCode, nil, kerr.KafkaStorageError, "")
+	stopsAtLoss(t, n)
 }
