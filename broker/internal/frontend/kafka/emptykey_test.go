@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/latest"
@@ -56,6 +57,27 @@ func TestEmptyKeyWaitsForTheUpgrade(t *testing.T) {
 	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "counts", KeepLatest: 1})
 	nodetest.Announce(t, nodes, cluster.FormatKafka-1)
 	dialRaw(t, nodetest.LeaderOf(t, nodes, st)).refuses("counts", batchOf(keyed("", "1")), kerr.PolicyViolation, "")
+}
+
+// Backups and mirrors copy runs as readers get them.
+func TestEmptyKeyIsRestored(t *testing.T) {
+	from, to := loneNode(t), loneNode(t)
+	source := nodetest.CreateOn(t, from, cluster.StreamSpec{Name: "counts", KeepLatest: 1})
+	target := nodetest.CreateOn(t, to, cluster.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
+	dialRaw(t, from).stores("counts", batchOf(keyed("", "1")), 0)
+	reader := nodetest.ReplicaOn(t, from, source).Reader(0)
+	defer reader.Close()
+	chunk, err := reader.Next(1, replica.ChunkBytes)
+	for run := range chunk.Runs {
+		_, err = nodetest.Operator(to).Restore(t.Context(), admin.Restore{Stream: target.ID, Runs: run.AppendTo(nil)})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	runs, _, err := nodetest.ReplicaOn(t, to, target).History(nil, "", 1, 0, 1<<20)
+	if err != nil || len(runs) != 1 || dialRaw(t, to).fetch("counts", 0)[0].Key == nil {
+		t.Fatalf("the copy lacks the empty key: %v, %v", runs, err)
+	}
 }
 
 func keyed(key, value string) kmsg.Record { return kmsg.Record{Key: []byte(key), Value: []byte(value)} }
