@@ -73,6 +73,8 @@ type Hit struct {
 	ValueBytes int // size of the whole value
 	ValueStart int // where the preview begins in the value: shortly before Search.Text, or at 0
 	KeyBytes   int // size of the whole key
+
+	key string // the whole key, with Search.Newest
 }
 
 // Search finds records for the caller in ctx (calls.Caller). It reads with the caller's rights, as Consume does.
@@ -87,10 +89,28 @@ func (s *Service) Search(ctx context.Context, q *Search) (found *Found, err erro
 		return nil, ctx.Err()
 	}
 	err = s.records.With(ctx, inside.Workers, auth.Read, func(c *client.Client) (err error) {
-		found, err = q.run(ctx, c)
+		if found, err = q.run(ctx, c); err == nil && q.Newest && s.records.Scattered(q.Stream) {
+			found.Hits, err = withoutReplaced(ctx, c.KV(q.Stream), found.Hits)
+		}
 		return err
 	})
 	return found, err
+}
+
+// withoutReplaced leaves out the hits whose keys have a newer record in another partition.
+func withoutReplaced(ctx context.Context, kv *client.KV, hits []Hit) (left []Hit, err error) {
+	for _, h := range hits {
+		var all []client.KVEntry
+		if h.key != "" {
+			if all, err = kv.History(ctx, h.key); err != nil {
+				return nil, err
+			}
+		}
+		if len(all) == 0 || all[len(all)-1].Partition == h.Partition {
+			left = append(left, h)
+		}
+	}
+	return left, nil
 }
 
 func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
@@ -354,6 +374,9 @@ func (sc *scan) hitsOf(found []client.Record) []Hit {
 	for i := range found {
 		r := records.RecordOf(&found[i])
 		hits[i] = Hit{Record: r, ValueBytes: len(r.Value), KeyBytes: len(r.Key)}
+		if sc.Newest {
+			hits[i].key = string(r.Key)
+		}
 		if sc.Whole {
 			continue
 		}

@@ -46,6 +46,8 @@ type KVEntry struct {
 	Revision uint64 // grows with each change of the key, but not by one; see KV for keys of Kafka clients
 	Time     time.Time
 	Deleted  bool // the key was deleted, and has no value
+
+	Partition uint32 // that has the record
 }
 
 // KV returns the key-value store in the stream with this name. It asks no node. Create the stream with CreateStream and KeepLatest, which
@@ -460,7 +462,7 @@ func (kv *KV) subscribe(ctx context.Context) (*stream, *Subscription, error) {
 
 func (st *stream) entryOf(r *Record) KVEntry {
 	return KVEntry{Key: string(r.Key), Value: bytes.Clone(r.Value), Revision: st.revision(r.Key, r.Partition, r.Offset),
-		Time: r.Time(), Deleted: deletes(r)}
+		Time: r.Time(), Deleted: deletes(r), Partition: r.Partition}
 }
 
 // deletes reports whether a record deletes its key.

@@ -17,10 +17,9 @@ type expiries struct {
 
 // expiry is a value that will expire.
 type expiry struct {
-	deletion  KVEntry   // what the watch then yields; its Time is when the value expires by the clock of the cluster
-	due       time.Time // when to look, by the clock of this machine
-	partition uint32
-	index     int // in the heap
+	deletion KVEntry   // what the watch then yields; its Time is when the value expires by the clock of the cluster
+	due      time.Time // when to look, by the clock of this machine
+	index    int       // in the heap
 }
 
 func newExpiries() *expiries {
@@ -65,7 +64,7 @@ func (x *expiries) note(r *Record, revision uint64) (first bool) {
 	ttl := time.Duration(r.raw.TTL()) * time.Millisecond
 	at := r.Stored().Add(ttl)
 	left := min(time.Until(at), ttl) // the clock of this machine may be behind
-	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: revision, Time: at, Deleted: true}, partition: r.Partition,
+	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: revision, Time: at, Deleted: true, Partition: r.Partition},
 		due: time.Now().Add(left + expiryPause)}
 	heap.Push(x, e)
 	return e.index == 0
@@ -87,7 +86,7 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 		return deletion, false
 	}
 	e := heap.Pop(x).(*expiry)
-	if !e.deletion.Time.After(x.stored[e.partition]) {
+	if !e.deletion.Time.After(x.stored[e.deletion.Partition]) {
 		return e.deletion, true
 	}
 	asking, cancel := context.WithTimeout(ctx, expiryPatience)

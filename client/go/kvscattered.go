@@ -12,7 +12,7 @@ import (
 
 // keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
 type keyVersion struct {
-	stored    int64 // Unix ms; it never falls within a partition
+	stored    int64 // Unix ms; 0 for the tombstone of a replaced value
 	offset    uint64
 	partition uint32
 	rank      uint32 // see stream.rank
@@ -39,8 +39,17 @@ func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
 	return uint64(st.rank(key, partition))<<40 + offset
 }
 
+// replacedMark is the value of deletedHeader in a tombstone for a value that a record in another partition has replaced.
+// Such a tombstone counts as older than all other records. Otherwise one Delete would delete the key several times, and
+// a Create could succeed after each.
+const replacedMark = "replaced"
+
 func (st *stream) versionOf(r *Record) keyVersion {
-	return keyVersion{r.stored, r.Offset, r.Partition, st.rank(r.Key, r.Partition), deletes(r)}
+	v := keyVersion{r.stored, r.Offset, r.Partition, st.rank(r.Key, r.Partition), deletes(r)}
+	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == replacedMark {
+		v.stored = 0
+	}
+	return v
 }
 
 func (v keyVersion) compare(w keyVersion) int {
@@ -96,6 +105,11 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 	if all = slices.Concat(found...); err != nil || len(all) == 0 {
 		return nil, next, err
 	}
+	for i := 1; i < len(all); i++ {
+		if all[i].partition == all[i-1].partition { // a tombstone with replacedMark stays after its value
+			all[i].stored = max(all[i].stored, all[i-1].stored)
+		}
+	}
 	slices.SortFunc(all, func(a, b placedEntry) int { return a.compare(b.keyVersion) })
 	return all, producers[all[len(all)-1].partition], nil
 }
@@ -114,7 +128,9 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 	deleting := len(m.Value) == 0 && slices.ContainsFunc(m.Headers, func(h Header) bool { return h.Name == deletedHeader })
 	for _, e := range all {
 		if deleting && !e.Deleted && e.partition != next.partition {
-			if _, err := kv.putIn(ctx, st, m, terms{in: (*st.producers.Load())[e.partition]}); err != nil {
+			tombstone := Message{Subject: m.Subject, Key: m.Key, Headers: []Header{{Name: deletedHeader, Value: []byte(replacedMark)}}}
+			_, err := kv.putIn(ctx, st, tombstone, terms{key: wire.KeyAt, offset: e.offset, in: (*st.producers.Load())[e.partition]})
+			if refusal, refused := errors.AsType[*Error](err); err != nil && (!refused || refusal.Code != wire.CodeKeyChanged) {
 				return 0, err
 			}
 		}

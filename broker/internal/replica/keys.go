@@ -61,7 +61,10 @@ func (p *Partition) History(key []byte, subject string, count int, below uint64,
 	stored, older, err := p.Latest.GetPage(key, subject, count, storage.Offset(below), maxBytes)
 	for i := 0; i < len(stored) && err == nil; i++ {
 		run := *stored[i] // others may have it from the cache
-		if err = v.ofKeys(&run, p.Scattered()); len(run.Batches) > 0 {
+		if err = v.ofKeys(&run, p.Scattered()); err == nil && p.pastMaxAge(&run) {
+			err = expireValue(&run)
+		}
+		if len(run.Batches) > 0 {
 			runs = append(runs, &run)
 		}
 	}
@@ -74,7 +77,7 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 		return nil, false
 	}
 	runs, ok = p.Latest.GetCached(key, subject, count)
-	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered())
+	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered()) && !slices.ContainsFunc(runs, p.pastMaxAge)
 }
 
 // Newest is latest.Keeper.List.
@@ -89,7 +92,7 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 	for i := 0; i < len(runs) && err == nil; i++ {
 		err = v.ofKeys(&runs[i], p.Scattered())
 	}
-	runs = slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 || r.Base >= limit })
+	runs = slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 || r.Base >= limit || p.pastMaxAge(&r) })
 	return runs, min(uint64(end), limit), uint64(top), p.keysError(from, err)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,6 +36,33 @@ func (p *Partition) hidesExpiredAt() int64 {
 		return 0
 	}
 	return p.ExpiryTime()
+}
+
+// pastMaxAge reports whether keys are scattered, and a run is older than the stream keeps records. Its values then count
+// as expired. Retention deletes whole segments, so a newer record in another partition may be gone already.
+func (p *Partition) pastMaxAge(run *wire.Run) bool {
+	rs, st := p.replicas, p.Stream()
+	if st.Retention.MaxAge == 0 || st.Sealed || !p.Scattered() {
+		return false
+	}
+	now := rs.disk.ClusterTime.Cap(rs.Config().Clock()).UnixMilli()
+	return now-p.StoredBy(run.Base, int64(run.Time), now) > st.Retention.MaxAge.Milliseconds()
+}
+
+// expireValue replaces the value in a run of one record with a tombstone. So conditional writes of the key still meet in
+// this partition.
+func expireValue(run *wire.Run) error {
+	r := FirstRecord(run.Batches)
+	if r == nil || len(r.Key) == 0 || latest.Deletes(r) {
+		return nil
+	}
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(string(r.Subject), r.Key, nil, []wire.Header{{Name: []byte(wire.DeletedHeader)}}, r.Time); err != nil {
+		return err
+	}
+	run.Base, run.Batches = run.Base+uint64(r.OffsetDelta), b.Finish(0, false)
+	return nil
 }
 
 // valuesRequest is the request of peer.AskValues.

@@ -1,8 +1,10 @@
 package kafka_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -169,4 +171,70 @@ func TestRestoredKey(t *testing.T) {
 	_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", 2), Runs: run.AppendTo(nil)})
 	b.must(err)
 	b.has("copy")
+}
+
+func TestOneDeleteAllowsOneCreate(t *testing.T) {
+	b, ctx := newBucket(t, false), t.Context()
+	deleter, creator := b.connect(), b.connect()
+	for round := range 20 {
+		key := fmt.Sprint("lock-", round)
+		for shift := range uint32(4) {
+			b.produce(shift, keyed(key, "held"))
+		}
+		deleted, created := make(chan error, 1), 0
+		go func() { deleted <- deleter.Delete(ctx, key) }()
+		for last := false; !last; {
+			last = len(deleted) > 0
+			if _, err := creator.Create(ctx, key, []byte("mine")); !errors.Is(err, client.ErrKeyChanged) {
+				b.must(err)
+				created++
+			}
+		}
+		if b.must(<-deleted); created != 1 {
+			t.Fatalf("Create has succeeded %d times", created)
+		}
+		if all, err := creator.History(ctx, key); err != nil || all[0].Deleted || all[len(all)-1].Deleted {
+			t.Fatalf("History: %+v, %v", all, err)
+		}
+	}
+}
+
+func TestMaxAgeUncoversNoOlderValue(t *testing.T) {
+	b, ctx := newBucket(t, false), t.Context()
+	b.produce(1, keyed("k", "old"))
+	b.produce(2, kmsg.Record{Key: []byte("k")})
+	b.ahead.Add(int64(50 * time.Minute))
+	b.produce(5+beside("k", 0)-beside("z", 0), keyed("z", "keeps the segment of the old value"))
+	b.ahead.Add(int64(20 * time.Minute))
+	_, err := b.n.Catalog.UpdateStream(ctx, "users", cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
+	b.must(err)
+	p, err := b.n.Replicas.Find(b.st.ID, beside("k", 2))
+	b.must(err)
+	b.must(p.Raft.DeleteBelow(1)) // as retention does
+	kv := b.connect()
+	nodetest.Eventually(t, "the key has no value", func() bool {
+		_, err := kv.Get(ctx, "k")
+		return errors.Is(err, client.ErrUnknownKey)
+	})
+	if keys, err := kv.Keys(ctx); err != nil || !slices.Equal(keys, []string{"z"}) {
+		t.Fatalf("Keys: %q, %v", keys, err)
+	}
+	_, err = kv.Create(nodetest.Short(t), "k", []byte("new"))
+	b.must(err)
+	b.has("new")
+}
+
+func TestConsoleListsOnlyTheNewestRecord(t *testing.T) {
+	b := newBucket(t, false)
+	b.produce(0, keyed("k", "old"))
+	b.produce(1, keyed("k", "new"))
+	b.produce(2, keyed("gone", "old"))
+	b.produce(3, kmsg.Record{Key: []byte("gone")})
+	var got struct {
+		Hits []struct{ Record struct{ Value []byte } }
+	}
+	b.must(json.Unmarshal([]byte(nodetest.Browse(t, b.n).Call("ListKeys", `{"store": "users"}`, http.StatusOK)), &got))
+	if len(got.Hits) != 1 || string(got.Hits[0].Record.Value) != "new" {
+		t.Fatalf("%q", got)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -113,4 +114,10 @@ func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to
 		}
 		return err
 	})
+}
+
+// Scattered reports whether a bucket may have a key in several partitions.
+func (s *Service) Scattered(bucket string) bool {
+	st := s.node.State().Stream(bucket)
+	return st != nil && st.Notes[replica.ScatteredNote] != ""
 }
