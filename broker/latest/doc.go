@@ -17,7 +17,7 @@
 // # Compaction lag
 //
 // Pass stops at the first segment with a young record (Config.Young). Erase does not wait for such segments. It keeps
-// their replaced records, except for those of the keys that it erases a record of.
+// their replaced records, except for those before an erased record of their key.
 //
 // # Damage
 //

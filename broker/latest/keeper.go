@@ -26,7 +26,7 @@ type Config struct {
 	// LongerGrace returns how long tombstones stay at present, if that is longer than Grace. Default: it is not.
 	LongerGrace func() time.Duration
 	// Young reports whether the record with an offset and a log append time is within the compaction lag. It then stays
-	// although a newer record has replaced it, unless a record of its key is erased. Default: none is.
+	// although a newer record has replaced it, unless a later record of its key is erased. Default: none is.
 	Young func(at storage.Offset, stamp int64) bool
 	// Cache keeps records that Get has read. Default: none.
 	Cache *Cache

@@ -12,12 +12,12 @@ import (
 // lagging names the replaced records that stay because they are within the compaction lag.
 type lagging struct {
 	from   storage.Offset
-	except map[digest]bool // keys with an erased record: an older record must not take its place
+	erased map[digest]storage.Offset // the last erased record of a key: an older one must not take its place
 }
 
 var noLag = lagging{from: math.MaxInt64}
 
-func (l lagging) holds(key digest, o storage.Offset) bool { return o >= l.from && !l.except[key] }
+func (l lagging) holds(key digest, o storage.Offset) bool { return o >= max(l.from, l.erased[key]) }
 
 // pastLag returns how many of the first segments are past the compaction lag.
 func pastLag(parts []part) int {
@@ -33,10 +33,10 @@ func (k *Keeper) lagging(parts []part, erase *Erasing) lagging {
 	if past == len(parts) {
 		return noLag
 	}
-	lag := lagging{from: parts[past].Base, except: make(map[digest]bool)}
+	lag := lagging{from: parts[past].Base, erased: make(map[digest]storage.Offset)}
 	note := func(o storage.Offset, r *wire.Record) {
 		if erase.Match(o, r) {
-			lag.except[digestOf(KeyOf(r))] = true
+			lag.erased[digestOf(KeyOf(r))] = o
 		}
 	}
 	for _, p := range parts[past:] {

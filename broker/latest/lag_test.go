@@ -47,7 +47,7 @@ func (w *world) passLeaves(key string, want ...storage.Offset) {
 func TestErasureWithinTheCompactionLag(t *testing.T) {
 	young := true
 	w := newWorld(t, Config{Young: func(storage.Offset, int64) bool { return young }})
-	w.put(false, "erased", "1", "kept", "1", "kept", "2", "kept", "3", "kept", "4", "kept", "5")
+	w.put(false, "erased", "1", "kept", "1", "kept", "2", "kept", "3", "kept", "4", "kept", "5", "kept", "6", "kept", "7")
 	w.settleAll()
 	newest := storage.Offset(w.next)
 	w.put(false, "erased", "2")
@@ -60,9 +60,13 @@ func TestErasureWithinTheCompactionLag(t *testing.T) {
 	w.passLeaves("erased") // the older value must not come back
 	w.close()
 	w.open()
-	w.passLeaves("kept", 1, 2, 3, 4, 5)
+	w.passLeaves("kept", 1, 2, 3, 4, 5, 6, 7)
+	w.must(w.keeper.Erase(Erasing{Below: 3,
+		Has:   func(s storage.SettledSegment) (bool, error) { return s.Base <= 2, nil },
+		Match: func(o storage.Offset, _ *wire.Record) bool { return o == 2 }}))
+	w.passLeaves("kept", 3, 4, 5, 6, 7) // the lag still protects the newer records
 	young = false
-	w.passLeaves("kept", 5)
+	w.passLeaves("kept", 7)
 }
 
 func TestLongerGraceKeepsTombstones(t *testing.T) {
