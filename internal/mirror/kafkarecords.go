@@ -47,6 +47,7 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 		return nil, 0, kafkaError(fmt.Sprintf("partition %d from offset %d", partition, from), err)
 	}
 	p := packer{topic: s.name, now: time.Now().UnixMilli(), batches: raw.RecordBatches}
+	p.exactTimes = st.Settings.GetKeepLatest() > 0 && len(st.topic.partitions) > 1
 	for _, r := range fetched.Records {
 		if uint64(r.Offset) >= end {
 			break
@@ -88,6 +89,9 @@ type packer struct {
 	now     int64  // Unix ms
 	batches []byte // Kafka's batches that begin after the last record
 	runs    []wire.Run
+	// exactTimes begins a run whenever the time rises. If several partitions have a key, the times of the runs decide
+	// which value counts.
+	exactTimes bool
 
 	builder    wire.Builder
 	open       wire.Run // has no Batches yet
@@ -110,6 +114,13 @@ func (p *packer) add(r *kgo.Record) error {
 	if r.Attrs.TimestampType() >= 0 { // the oldest format has no times
 		record.Time = millisOf(r.Timestamp)
 	}
+	at := record.Time
+	if at < 0 || at > p.now {
+		at = p.now
+	}
+	if p.exactTimes && uint64(at) > p.open.Time {
+		p.finish()
+	}
 	for {
 		if p.count == 0 {
 			p.builder.Reset(nil, wire.MaxBatch)
@@ -122,10 +133,6 @@ func (p *packer) add(r *kgo.Record) error {
 			return err
 		}
 		p.finish()
-	}
-	at := record.Time
-	if at < 0 || at > p.now {
-		at = p.now
 	}
 	p.open.Time, p.count = max(p.open.Time, uint64(at)), p.count+1
 	return nil

@@ -45,3 +45,19 @@ func TestKafkaTimesDoNotOverflow(t *testing.T) {
 		}
 	}
 }
+
+func TestExactTimesSplitABatch(t *testing.T) {
+	p := packer{topic: "users", now: 100, exactTimes: true}
+	for i, ms := range []int64{10, 10, 30, 20, 200, 300} {
+		if err := p.add(&kgo.Record{Offset: int64(i), Timestamp: time.UnixMilli(ms)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var got [][2]uint64
+	for _, run := range p.finish() {
+		got = append(got, [2]uint64{run.Base, run.Time})
+	}
+	if want := [][2]uint64{{0, 10}, {2, 30}, {4, 100}}; !slices.Equal(got, want) {
+		t.Errorf("the runs have the offsets and times %v, want %v", got, want)
+	}
+}
