@@ -66,6 +66,10 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
 			err = en.AllRead(cluster.FormatDelays)
 		}
+		if err == nil && st.KeepLatest > 0 && b.Headers() && first(b.Iterate(raw), hasEmptyKey) >= 0 {
+			// An older replica would compact it as a record without a key.
+			err = needsUpgrade(st.Name, "a record with an empty key", en.AllRead(cluster.FormatKafka))
+		}
 		if err == nil && mayScatter && !strays {
 			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
 		}
@@ -91,6 +95,8 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	}
 	return a.End, nil
 }
+
+func hasEmptyKey(r *wire.Record) bool { return len(r.Key) == 0 && r.HasKey() }
 
 // answerRestore answers AskRestore.
 func (en *Engine) answerRestore(ctx context.Context, r admin.Restore) (a restoreAnswer, err error) {

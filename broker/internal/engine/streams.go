@@ -84,7 +84,7 @@ func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details st
 }
 
 func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check bool, options []cluster.Option) (*cluster.Stream, error) {
-	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
+	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas), en.mayCopyConfigs(&spec)); err != nil {
 		return nil, err
 	}
 	known, err := en.roomFor(ctx, spec)
@@ -99,7 +99,7 @@ func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check boo
 	if check {
 		return st, nil
 	}
-	en.useKafkaFormat(st)
+	en.replicas.EnforceTopicConfigs(st)
 	defer en.replicas.Partitions.Starting(st.ID)()
 	// Not under ctx: the client may go, but the stream is there for all.
 	if err := en.replicas.StartStream(en.Ctx, st); err != nil {
@@ -196,7 +196,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	if err != nil || check {
 		return st, err
 	}
-	en.useKafkaFormat(st)
+	en.replicas.EnforceTopicConfigs(st)
 	if update.Partitions != nil {
 		if err := en.replicas.StartStream(en.Ctx, st); err != nil { // not under ctx: the client may go, but the partitions are there for all
 			return st, err
@@ -210,12 +210,22 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	return st, nil
 }
 
-// useKafkaFormat keeps out nodes that would not enforce the topic configs of a stream. If the cluster has such a node,
-// the configs read back as their defaults, and `tidewire why` has a note.
-func (en *Engine) useKafkaFormat(st *cluster.Stream) {
-	if len(kafkatopic.FromNotes(st.Notes).Enforced()) > 0 {
-		_ = en.AllRead(cluster.FormatKafka)
+// mayCopyConfigs refuses a restore or a mirror with Kafka topic configs that the cluster cannot enforce yet.
+func (en *Engine) mayCopyConfigs(spec *cluster.StreamSpec) error {
+	names := kafkatopic.FromNotes(spec.Notes).Enforced()
+	if len(names) == 0 || !spec.Restoring && spec.Mirror == nil {
+		return nil
 	}
+	return needsUpgrade(spec.Name, strings.Join(names, " and "), en.Catalog.State().AllRead(cluster.FormatKafka))
+}
+
+// needsUpgrade adds to an error of AllRead which feature of a stream needs the format.
+func needsUpgrade(stream, feature string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsupported,
+		Message: fmt.Sprintf("stream %q has %s, which the cluster does not support yet: %v", stream, feature, err)}
 }
 
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them

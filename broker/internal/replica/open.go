@@ -18,7 +18,6 @@ import (
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -351,9 +350,9 @@ func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper,
 	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince,
 		Elsewhere:   p.valuesElsewhere,
-		LongerGrace: func() time.Duration { return kafkatopic.FromNotes(p.Stream().Notes).TombstoneTime() },
+		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {
-			lag, now := kafkatopic.FromNotes(p.Stream().Notes).CompactionLag(), rs.Config().Clock().UnixMilli()
+			lag, now := rs.EnforceTopicConfigs(p.Stream()).CompactionLag(), rs.Config().Clock().UnixMilli()
 			return lag > 0 && (rs.disk.ClockDoubt.Load() || p.StoredBy(uint64(at), stamp, now) > now-lag.Milliseconds())
 		},
 		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {

@@ -2,6 +2,7 @@ package kafka_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -68,7 +69,13 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	reader := nodetest.ReplicaOn(t, from, source).Reader(0)
 	defer reader.Close()
 	chunk, err := reader.Next(1, replica.ChunkBytes)
+	capped := loneNode(t, withOlderFormat)
+	refusing := nodetest.CreateOn(t, capped, cluster.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
 	for run := range chunk.Runs {
+		_, err = nodetest.Operator(capped).Restore(t.Context(), admin.Restore{Stream: refusing.ID, Runs: run.AppendTo(nil)})
+		if err == nil || !strings.Contains(err.Error(), "empty key") {
+			t.Errorf("with an older format: %v", err)
+		}
 		_, err = nodetest.Operator(to).Restore(t.Context(), admin.Restore{Stream: target.ID, Runs: run.AppendTo(nil)})
 	}
 	if err != nil {
@@ -78,6 +85,7 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	if err != nil || len(runs) != 1 || dialRaw(t, to).fetch("counts", 0)[0].Key == nil {
 		t.Fatalf("the copy lacks the empty key: %v, %v", runs, err)
 	}
+	nodetest.Eventually(t, "older nodes are kept out", func() bool { return to.Catalog.State().Uses(cluster.FormatKafka) })
 }
 
 func keyed(key, value string) kmsg.Record { return kmsg.Record{Key: []byte(key), Value: []byte(value)} }
