@@ -24,16 +24,22 @@ type look struct {
 type viewer struct {
 	sees    func(*cluster.Stream) bool
 	reads   func(filters []string) bool
-	clients bool // it may see which clients were refused
+	clients bool   // it may see which clients were refused
+	user    string // it may see the missing topics of this user in any case
 }
 
 func (s *Server) viewerOf(ctx context.Context) viewer {
-	return viewer{s.sees(ctx), func(filters []string) bool { return s.node.MayRead(calls.Caller(ctx), filters) }, s.node.SeesClients(calls.Caller(ctx))}
+	id := calls.Caller(ctx)
+	v := viewer{sees: s.sees(ctx), reads: func(filters []string) bool { return s.node.MayRead(id, filters) }, clients: s.node.SeesClients(id)}
+	if id != nil {
+		v.user = id.Name
+	}
+	return v
 }
 
 // Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
 func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, false}, list)
+	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, false, ""}, list)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +99,9 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
 	if !v.clients {
 		for _, n := range l.Nodes {
-			n.Refusals = nil
+			n.Refusals = slices.DeleteFunc(slices.Clone(n.Refusals), func(r diagnose.Refusal) bool {
+				return r.MissingTopic == "" || v.user == "" || r.User != v.user
+			})
 		}
 	}
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0

@@ -60,7 +60,7 @@ type NodeFacts struct {
 	Clock        time.Time // zero: not known
 	Certificates []Certificate
 	Reached      []Reached
-	Refusals     []Refusal // only for a user who may see clients
+	Refusals     []Refusal // a user who may not see clients gets only its own missing topics
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out
 	Unmoved      string // why old records do not move to the object store

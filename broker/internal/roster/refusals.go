@@ -12,6 +12,7 @@ import (
 
 const (
 	mostRefusals = 32  // that a node remembers, and that it logs in refusalPause
+	mostMissing  = 8   // topics of one user, or of one host without a user
 	mostWords    = 512 // bytes
 	refusalPause = time.Minute
 	refusalLife  = 10 * time.Minute
@@ -47,15 +48,7 @@ func (rs *Refusals) add(who diagnose.Refusal, id *auth.Identity, name, words str
 	who.Name, who.User, who.Host = shortened(name, mostName), id.Name, id.Remote.Addr().String()
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	r := &rs.all[0]
-	for i := range rs.all {
-		if other := &rs.all[i]; other.who == who {
-			r = other
-			break
-		} else if other.last.Before(r.last) {
-			r = other
-		}
-	}
+	r := rs.entryFor(who)
 	if r.who != who || now.Sub(r.last) >= refusalLife {
 		r.who, r.count = who, 0 // logged stays, so that a client with ever new names cannot fill the log
 	}
@@ -64,6 +57,27 @@ func (rs *Refusals) add(who diagnose.Refusal, id *auth.Identity, name, words str
 		r.logged = now
 	}
 	return log
+}
+
+// entryFor returns the entry of who, or the one to replace. A user with many missing topics replaces only its own.
+func (rs *Refusals) entryFor(who diagnose.Refusal) *refusal {
+	oldest, own := &rs.all[0], make([]*refusal, 0, mostRefusals)
+	for i := range rs.all {
+		r := &rs.all[i]
+		if r.who == who {
+			return r
+		}
+		if r.last.Before(oldest.last) {
+			oldest = r
+		}
+		if r.who.MissingTopic != "" && r.who.User == who.User && (who.User != "" || r.who.Host == who.Host) {
+			own = append(own, r)
+		}
+	}
+	if len(own) >= mostMissing {
+		return slices.MinFunc(own, func(a, b *refusal) int { return a.last.Compare(b.last) })
+	}
+	return oldest
 }
 
 // Recent returns the refusals of the last ten minutes.

@@ -55,3 +55,14 @@ func TestRefusalsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestMissingTopicsLeaveRoomForOtherUsers(t *testing.T) {
+	var rs Refusals
+	now := time.Now()
+	for i := range 100 {
+		rs.AddMissingTopic(fromPort(1), "app", fmt.Sprint("shop.", i), "", now)
+	}
+	if log := rs.AddMissingTopic(&auth.Identity{Name: "pay"}, "app", "pay.logs", "", now); !log || len(rs.Recent(now)) != mostMissing+1 {
+		t.Errorf("logs %t, keeps %+v", log, rs.Recent(now))
+	}
+}

@@ -2,15 +2,20 @@ package kafka_test
 
 import (
 	"crypto/tls"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -58,5 +63,29 @@ func TestOnDemandAndLogDirsObeyACLs(t *testing.T) {
 	dirs := askRaw[*kmsg.DescribeLogDirsResponse](c, &kmsg.DescribeLogDirsRequest{Version: 4}).Dirs
 	if len(dirs) != 1 || dirs[0].Dir != "/tidewire" || len(dirs[0].Topics) != 1 || dirs[0].Topics[0].Topic != "own" {
 		t.Errorf("%+v", dirs)
+	}
+}
+
+func TestUserSeesOnlyItsOwnMissingTopics(t *testing.T) {
+	t.Parallel()
+	ca := nodetest.NewCA(t)
+	n := nodetest.StartSecure(t, ca, withDoor)
+	nodetest.AddRules(t, n, nodetest.Allow("shop", auth.RightPublish, "shop.>"))
+	for _, user := range []string{"shop", "pay"} {
+		n.Clients.MissingTopics.AddMissingTopic(&auth.Identity{Name: user}, "app", user+".logs", "", time.Now())
+	}
+	certs, err := creds.Open(ca.Client("shop"), creds.Client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := certs.ClientConfig("127.0.0.1", "h2")
+	conn, err := grpc.NewClient(n.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(config)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	got, err := adminv1.NewFindingServiceClient(conn).Examine(t.Context(), new(adminv1.ExamineRequest))
+	if report := got.String(); !strings.Contains(report, "shop.logs") || strings.Contains(report, "pay.logs") {
+		t.Errorf("%s, %v", report, err)
 	}
 }
