@@ -8,7 +8,8 @@ import (
 // Notes are texts that a gateway keeps with a stream, by their names. The cluster does not read them. They go with the stream, and come back with it.
 type Notes map[string]string
 
-// KafkaPolicyNote names the note that tells Kafka's policy "compact,delete" without limits from "compact".
+// KafkaPolicyNote names the note that tells Kafka's policy "compact,delete" without limits from "compact", and an
+// explicit "delete" from the default.
 const KafkaPolicyNote = "kafka.cleanup.policy"
 
 const (

@@ -46,7 +46,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(st.Notes[originNote], m.Origin), Settings: m.Settings}
 	}
 	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
-	p.KafkaCompactDelete = st.Notes[cluster.KafkaPolicyNote] != ""
+	p.KafkaCompactDelete = st.KeepLatest > 0 && st.Notes[cluster.KafkaPolicyNote] != ""
 	p.KafkaSettings = kafkatopic.FromNotes(st.Notes).List()
 	if st.Restoring {
 		p.RestoreLineage = st.Notes[streamrules.LineageNote]

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"errors"
 	"maps"
 	"slices"
 
@@ -22,7 +23,7 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfi
 		for _, given := range r.Configs {
 			changes[given.Name] = given.Value
 		}
-		err := alter(&find, r.ResourceType, r.ResourceName, req.ValidateOnly, changes)
+		err := find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly, whole: true})
 		told := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
 		resp.Resources = append(resp.Resources, told)
@@ -45,7 +46,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest,
 			}
 		}
 		if err == nil {
-			err = alter(&find, r.ResourceType, r.ResourceName, req.ValidateOnly, changes)
+			err = find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly})
 		}
 		told := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
@@ -53,18 +54,36 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest,
 	}
 }
 
-// alter changes the settings of a topic. A nil value resets a setting, and the value that it reads as changes nothing.
-func alter(find *finder, kind kmsg.ConfigResourceType, topic string, check bool, changes map[string]*string) error {
+// alteration is a change to the settings of a topic.
+type alteration struct {
+	changes map[string]*string // nil resets a setting
+	check   bool
+	whole   bool // the client has to repeat the settings that it keeps, so a value that reads back changes nothing
+}
+
+// alter changes the settings of a topic. It retries after a concurrent change.
+func (f *finder) alter(kind kmsg.ConfigResourceType, topic string, a alteration) error {
 	if kind != kmsg.ConfigResourceTypeTopic {
 		return refused(kerr.InvalidRequest, "Kafka clients can change only the settings of topics. Use tidewire config for those of a node.")
 	}
-	st, err := find.stream(topic)
+	ctx, cancel := f.changing()
+	defer cancel()
+	for ctx.Err() == nil {
+		if err := f.tryAlter(topic, a); !errors.Is(err, cluster.ErrChanged) {
+			return err
+		}
+	}
+	return refused(kerr.RequestTimedOut, "Other clients keep changing topic %s. Try again.", topic)
+}
+
+func (f *finder) tryAlter(topic string, a alteration) error {
+	st, err := f.stream(topic)
 	if err != nil {
 		return err
 	}
-	state, s := find.door.Catalog.State(), settingsIn(st)
+	state, s, changes := f.door.Catalog.State(), settingsIn(st), maps.Clone(a.changes)
 	for _, holds := range topicConfigs(state, st) {
-		if value := changes[holds.Name]; value != nil && *value == *holds.Value {
+		if value := changes[holds.Name]; a.whole && value != nil && *value == *holds.Value {
 			delete(changes, holds.Name)
 		}
 	}
@@ -81,5 +100,5 @@ func alter(find *finder, kind kmsg.ConfigResourceType, topic string, check bool,
 		return err
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
-	return find.update(st, cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}, check, cluster.WithETag(st.ETag()))
+	return f.update(st, cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}, a.check, cluster.WithETag(st.ETag()))
 }

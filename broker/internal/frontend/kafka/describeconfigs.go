@@ -72,7 +72,8 @@ func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConf
 		all = append(all, config)
 	}
 	s := settingsIn(st)
-	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"}, s.policy(), "delete", s.compacts)
+	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"},
+		s.policy(), "delete", s.compacts || !s.implied)
 	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
 		OldFormat: state.AllRead(cluster.FormatKafka) != nil}
 	for _, c := range kafkatopic.Configs {

@@ -70,7 +70,7 @@ func (s *settings) set(name string, value *string) (err error) {
 
 func (s *settings) setPolicy(value *string) error {
 	if value == nil {
-		s.compacts, s.keeps = false, false
+		s.compacts, s.keeps, s.implied = false, false, true
 		return nil
 	}
 	policies := strings.Split(strings.Join(strings.Fields(*value), ""), ",")
@@ -142,7 +142,7 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 		}
 	}
 	changes, policy := stored.NoteChanges(has), ""
-	if s.compacts && !s.keeps && (!s.implied || s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
+	if !s.keeps && (!s.implied || s.compacts && s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
 		policy = s.policy()
 	}
 	if has[cluster.KafkaPolicyNote] != policy {

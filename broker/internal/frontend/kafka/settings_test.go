@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -130,10 +131,20 @@ func TestConfigsDuringAnUpgrade(t *testing.T) {
 	for _, config := range []string{"min.compaction.lag.ms=1", "message.timestamp.type=LogAppendTime"} {
 		told := c.tryCreate(topicWith("a", 1, config))
 		wantCode(t, told.ErrorCode, told.ErrorMessage, kerr.InvalidConfig, "cannot enforce")
+		for _, st := range []*adminv1.Stream{{Restoring: true}, {Mirror: &adminv1.Mirror{Source: "old", Origin: "1"}}} {
+			st.Name, st.KafkaSettings = "copy", []string{config}
+			_, err := nodetest.Administer(t, n).CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: st})
+			if name, _, _ := strings.Cut(config, "="); err == nil || !strings.Contains(err.Error(), name) {
+				t.Errorf("%v: %v", st, err)
+			}
+		}
 	}
 	c.create("a", 1, "cleanup.policy=compact", "delete.retention.ms=604800000", "min.compaction.lag.ms=0", "segment.ms=7")
 	c.describes(kmsg.ConfigResourceTypeTopic, "a", "delete.retention.ms=86400000", "segment.ms=7")
 	whyHas(t, n, "topic-config-unmet", "once all nodes are upgraded")
+	if got := n.Replicas.EnforceTopicConfigs(n.Catalog.State().Stream("a")).TombstoneTime(); got != 24*time.Hour {
+		t.Errorf("tombstones stay for %s", got)
+	}
 }
 
 func TestLogAppendTimeInProduceAndFetch(t *testing.T) {
@@ -182,4 +193,48 @@ func TestCompactionLagOfATopic(t *testing.T) {
 		n.Jobs.PassOver(p)
 		return c.fetch("a", 0)[0].Offset > 0
 	})
+}
+
+func (c *rawClient) setConfig(topic, name, value string) {
+	c.t.Helper()
+	told := askRaw[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}}}}).Resources[0]
+	wantCode(c.t, told.ErrorCode, told.ErrorMessage, nil, "")
+}
+
+func TestConcurrentChangesOfConfigs(t *testing.T) {
+	t.Parallel()
+	n := loneNode(t)
+	dialRaw(t, n).create("a", 1)
+	var clients sync.WaitGroup
+	for _, name := range []string{"retention.ms", "retention.bytes", "segment.ms"} {
+		c := dialRaw(t, n)
+		clients.Go(func() {
+			for i := range 10 {
+				c.setConfig("a", name, fmt.Sprint(90000000+i))
+			}
+		})
+	}
+	clients.Wait()
+	dialRaw(t, n).describes(kmsg.ConfigResourceTypeTopic, "a", "retention.ms=90000009", "retention.bytes=90000009", "segment.ms=90000009")
+}
+
+func TestSettingTheValueThatHoldsIsAnOverride(t *testing.T) {
+	t.Parallel()
+	n := loneNode(t)
+	c := dialRaw(t, n)
+	c.create("a", 1, "min.insync.replicas=2")
+	set := map[string]string{"min.insync.replicas": "1", "retention.ms": "-1", "cleanup.policy": "delete"}
+	for name, value := range set {
+		c.setConfig("a", name, value)
+	}
+	told := askRaw[*kmsg.DescribeConfigsResponse](c, &kmsg.DescribeConfigsRequest{Version: 4,
+		Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "a"}}})
+	for _, config := range told.Resources[0].Configs {
+		if (config.Source == kmsg.ConfigSourceDynamicTopicConfig) != (set[config.Name] != "") {
+			t.Errorf("%s has the source %s", config.Name, config.Source)
+		}
+	}
+	whyHas(t, n, "topic-config-unmet")
 }
