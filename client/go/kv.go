@@ -389,7 +389,9 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 		expiring := newExpiries()
 		order := &keyOrder{stream: st, wanted: wanted, recent: make(map[string]keyVersion)}
 		present, err := presentValues(ctx, sub, order, expiring)
-		order.live = true
+		if order.live = true; err == nil {
+			err = kv.dropPastMaxAge(ctx, st, present)
+		}
 		if err != nil {
 			yield(KVEntry{}, err)
 			return

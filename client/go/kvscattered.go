@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
@@ -179,6 +180,29 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 		return 0, err
 	}
 	return st.revision(m.Key, ack.Partition, ack.Offset), nil
+}
+
+// dropPastMaxAge removes the values of a scattered bucket that are older than its MaxAge. Retention may have deleted their
+// tombstones in other partitions. The nodes decide that, by their clocks.
+func (kv *KV) dropPastMaxAge(ctx context.Context, st *stream, present map[string]KVEntry) error {
+	if st.maxAge.Load() == 0 || len(*st.producers.Load()) == 1 {
+		return nil
+	}
+	for key := range present { // the answer for any key says whether the bucket is scattered
+		if _, _, err := kv.last(ctx, key, 1); err != nil && !errors.Is(err, ErrDataLoss) {
+			return err
+		}
+		break
+	}
+	if !st.scattered.Load() {
+		return nil
+	}
+	keys, err := kv.Keys(ctx)
+	maps.DeleteFunc(present, func(key string, _ KVEntry) bool {
+		_, listed := slices.BinarySearch(keys, key)
+		return !listed
+	})
+	return err
 }
 
 // keyOrder chooses the records of a watch. Partitions arrive in any order, so a record may follow a newer one of its key.

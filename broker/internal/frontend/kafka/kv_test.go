@@ -219,6 +219,12 @@ func TestMaxAgeUncoversNoOlderValue(t *testing.T) {
 	if keys, err := kv.Keys(ctx); err != nil || !slices.Equal(keys, []string{"z"}) {
 		t.Fatalf("Keys: %q, %v", keys, err)
 	}
+	for e, err := range b.connect().Watch(ctx) {
+		if err != nil || e.Key != "z" {
+			t.Fatalf("Watch begins with %+v, %v", e, err)
+		}
+		break
+	}
 	_, err = kv.Create(nodetest.Short(t), "k", []byte("new"))
 	b.must(err)
 	b.has("new")
