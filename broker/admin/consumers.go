@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/importnames"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -265,7 +266,7 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		return nil, nil, nil, err
 	}
 	if err := wire.ValidConsumerName(name); err != nil {
-		return nil, nil, nil, badField("consumer", "%v", err)
+		return nil, nil, nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
 	}
 	unconfirmed := s.node.Confirm(ctx)
 	found, silent = all.Consumers(ctx, name)

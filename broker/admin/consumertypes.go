@@ -71,10 +71,7 @@ type ConsumerState struct {
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 
-	Readers bool `json:"-"` // some Members are in a Kafka group
-
-	// Unwatched says that it is one of so many idle Kafka groups that the node does not watch it.
-	Unwatched bool `json:",omitempty"`
+	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see unwatched
 }
 
 // Scope returns what the consumer reads and writes.
@@ -155,3 +152,7 @@ type Rejected struct {
 	Subject    string
 	Deliveries uint32 // that have failed
 }
+
+// unwatched reports whether a state in a list of all consumers is one of so many idle Kafka groups that its node does not
+// watch it. Only such a state has Readers and no Members.
+func (c *ConsumerState) unwatched() bool { return c.Readers && len(c.Members) == 0 }

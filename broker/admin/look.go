@@ -86,7 +86,7 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	}
 	unwatched := make(map[string]bool)
 	for i := range read.consumers {
-		if c := &read.consumers[i]; c.Unwatched && seen[c.Stream.ID] {
+		if c := &read.consumers[i]; c.unwatched() && seen[c.Stream.ID] {
 			unwatched[c.Name] = true
 		}
 	}

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -109,18 +110,22 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		switch c := a.state.Consumer(r.Name); {
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = errTaken(r.Name)
+		case r.Action == removeOffset && c == nil:
 		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
 			refused = a.part.NotLeader()
+		case a.overtakenLocked(r):
 		case r.Action == commitOffset:
 			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q)
-		case c != nil:
+		default:
 			out.Remove(c.ID)
 		}
 	})
-	if err != nil {
-		return err
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err = cmp.Or(err, refused); err == nil && a.fences[r.Name].holder == r.Fence {
+		a.fenceLocked(r.Name, r.Fence, r.Number)
 	}
-	return refused
+	return err
 }
 
 // decideOffsetLocked fills in the answer.
@@ -141,8 +146,6 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
 		}
 		return nil
-	case a.overtakenLocked(r):
-		return errOvertaken
 	case r.Action == removeOffset && c == nil:
 		answer.Done = true
 		return nil
@@ -152,7 +155,7 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	if answer.Done = judged && answer.Ticket == 0; !answer.Done {
 		return nil
 	}
-	if a.fenceLocked(r); r.Action == commitOffset {
+	if a.fenceLocked(r.Name, r.Fence, 0); r.Action == commitOffset {
 		a.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil

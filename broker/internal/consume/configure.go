@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -19,6 +20,9 @@ type Applicant struct {
 	May      scope.Rights
 	ByRules  bool // clients may have different rights
 	ReadsAll bool // the client may read every subject
+
+	// MayShare returns an error if the client must not use the name in a stream because of a Kafka group. It may be nil.
+	MayShare func(name string, st *cluster.Stream) error
 
 	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
 	NameIsFree bool
@@ -82,6 +86,11 @@ func (a *Partition) reconfigured(name string) {
 func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
+	}
+	if who.MayShare != nil {
+		if err := who.MayShare(q.Consumer, a.part.Stream()); err != nil {
+			return p, err
+		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

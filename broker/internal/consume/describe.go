@@ -45,8 +45,10 @@ type State struct {
 	admin.ConsumerState
 	StreamID uint64
 
-	Committed bool `json:",omitempty"` // see consumers.Consumer
-	Kafka     bool `json:",omitempty"` // only Kafka clients use it; only in the answer to Groups
+	Committed bool           `json:",omitempty"` // see consumers.Consumer
+	Unwatched bool           `json:",omitempty"` // see idle.go
+	Kafka     bool           `json:",omitempty"` // only Kafka clients use it; only in the answer to Groups
+	SinceUse  *time.Duration `json:",omitempty"` // only in that answer too; see idleGroups.since
 
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
@@ -236,6 +238,7 @@ func (a *Partition) namedLocked(name string) []*consumers.Consumer {
 func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
 	states, readers, answered, err := cs.askEveryone(ctx, request, enough)
 	for i := range states {
+		states[i].Readers = states[i].Unwatched
 		all = append(all, states[i].ConsumerState)
 	}
 	addReaders(all, readers)

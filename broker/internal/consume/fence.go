@@ -4,8 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // The coordinator checks that a client may commit, but the commit can reach the partition much later:
@@ -30,7 +28,7 @@ type Generation struct {
 // fence guards the offset of one consumer at a leader.
 type fence struct {
 	holder string // Generation.Fence of the last write
-	number uint64 // and its Generation.Number
+	number uint64 // Generation.Number of the holder's last stored write
 	ticket uint64 // never 0
 	since  time.Time
 }
@@ -38,10 +36,8 @@ type fence struct {
 // fenceTime is how long a leader keeps a fence after its last write.
 const fenceTime = time.Minute
 
-// errOvertaken refuses a commit after a later one of its generation. Its client has usually given it up.
-var errOvertaken = &wire.Error{Code: wire.CodeFenced, Message: "a later commit of the group has arrived first"}
-
-// overtakenLocked reports whether a later request of the same generation has written.
+// overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so this one
+// counts as stored and overwritten.
 func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
 	f := a.fences[r.Name]
 	return f.holder == r.Fence && f.number > r.Number
@@ -50,7 +46,7 @@ func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
 // ticketLocked returns 0 if a request may write, and otherwise its ticket. The requests of older builds have no fence.
 func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 	if _, has := a.fences[r.Name]; !has {
-		a.fenceLocked(&offsetsRequest{Name: r.Name})
+		a.fenceLocked(r.Name, "", 0)
 	}
 	if f := a.fences[r.Name]; r.Fence != "" && r.Fence != f.holder && q.Ticket != f.ticket {
 		return f.ticket
@@ -59,11 +55,14 @@ func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 }
 
 // fenceLocked notes a write of a generation. Nobody holds the fence "".
-func (a *Partition) fenceLocked(r *offsetsRequest) {
+func (a *Partition) fenceLocked(name, holder string, stored uint64) {
 	if a.fences == nil {
 		a.fences = make(map[string]fence)
 	}
-	a.fences[r.Name] = fence{r.Fence, r.Number, rand.Uint64() | 1, time.Now()}
+	if f := a.fences[name]; f.holder == holder {
+		stored = max(stored, f.number)
+	}
+	a.fences[name] = fence{holder, stored, rand.Uint64() | 1, time.Now()}
 }
 
 // confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.

@@ -33,7 +33,7 @@ type idleGroups struct {
 
 type usedGroup struct{ first, last time.Time }
 
-// use notes that groups have a member or a commit.
+// use notes that groups have a member, a commit or a seek.
 func (g *idleGroups) use(now time.Time, names ...string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -59,6 +59,16 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 	if g.skipped = nil; len(groups) > mostIdle {
 		g.skipped = groups
 	}
+}
+
+// since returns the time since the last use of a group, or nil if the node knows of none.
+func (g *idleGroups) since(name string) *time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if u, known := g.used[name]; known {
+		return new(time.Since(u.last))
+	}
+	return nil
 }
 
 func (g *idleGroups) current() map[string]bool {

@@ -3,6 +3,7 @@ package consume
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -19,6 +20,7 @@ const previewBytes = 512 << 20
 func (a *Partition) change(c *admin.ConsumerChange, budget *int64) ([]State, error) {
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+		a.consumers.idle.use(time.Now(), c.Name)
 		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)
 	}
 	return changed, err

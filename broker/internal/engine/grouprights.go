@@ -121,6 +121,46 @@ func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string
 	return c.groupTaken(name, "has the offsets of another client, which may not read all topics of this one")
 }
 
+// MayShareGroup is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
+// reads the stream, and also a topic that the client may not read.
+func (c *Caller) MayShareGroup(name string, st *cluster.Stream) error {
+	state := c.engine.Catalog.State()
+	data := state.KafkaGroups[name]
+	if data == nil || c.ReadsAll() {
+		return nil
+	}
+	r, err := decodeGroup(data)
+	if err != nil {
+		return err
+	}
+	topics := r.readWith(state, []string{st.Name}, c.id.Name)
+	for _, g := range r.Groups {
+		var subscribed []string
+		for _, m := range g.Members {
+			subscribed = append(subscribed, m.Topics...)
+		}
+		if slices.Contains(subscribed, st.Name) {
+			topics = append(topics, subscribed...)
+		}
+	}
+	if err := c.engine.readsTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
+		return err
+	}
+	return &auth.DeniedError{Identity: c.id.String(), Action: "use the consumer", Resource: name,
+		Advice: "it is a Kafka group that also reads topics which this client may not read; choose another name"}
+}
+
+// mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as after a restore.
+// Otherwise these offsets may belong to another team.
+func (c *Caller) mayOwn(r *groupRecord) bool {
+	for id, owner := range r.Streams {
+		if st := c.engine.Catalog.State().Streams[id]; owner == "" && st != nil && st.Deleted == 0 && !c.Could(auth.Read, "", st.AllSubjects()...) {
+			return false
+		}
+	}
+	return true
+}
+
 // ownersOf returns the owners of the offsets in topics; see groupRecord.Streams. r may be nil.
 func (r *groupRecord) ownersOf(state *cluster.State, topics []string) (owners []string) {
 	for _, topic := range topics {

@@ -83,3 +83,13 @@ func (r *groupRecord) encode() []byte {
 	plain, _ := json.Marshal(r) // it has no type that can fail
 	return s2.EncodeBetter(nil, plain)
 }
+
+// decodeGroup returns a record also with an error.
+func decodeGroup(data []byte) (*groupRecord, error) {
+	r := &groupRecord{Streams: make(map[uint64]string)}
+	plain, err := s2.Decode(nil, data)
+	if err != nil {
+		return r, err
+	}
+	return r, json.Unmarshal(plain, r)
+}

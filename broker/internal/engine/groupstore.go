@@ -3,12 +3,10 @@ package engine
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"time"
 
-	"github.com/klauspost/compress/s2"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.uber.org/zap"
 
@@ -191,11 +189,7 @@ func (en *Engine) loadGroups(t *tenure) {
 	t.records, t.saved = make(map[string]*groupRecord), make(map[string]savedSize)
 	t.used = len(en.Catalog.State().KafkaGroups) > 0
 	for name, data := range en.Catalog.State().KafkaGroups {
-		r := &groupRecord{Streams: make(map[uint64]string)}
-		plain, err := s2.Decode(nil, data)
-		if err == nil {
-			err = json.Unmarshal(plain, r)
-		}
+		r, err := decodeGroup(data)
 		for i := range r.Groups {
 			err = errors.Join(err, t.Restore(t.began, name, &r.Groups[i]))
 		}

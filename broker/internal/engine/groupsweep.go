@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -23,6 +25,8 @@ const (
 	sweepEvery = 10 * time.Minute
 	// sweepAgain is the time until the next sweep while a stream has answered none.
 	sweepAgain = 5 * time.Second
+	// sweepSlack is how late a sweep may be.
+	sweepSlack = time.Second + peer.StatusTime
 	// sweepsPerExpiry is how many sweeps there are within Config.KafkaGroupExpiry, at least.
 	sweepsPerExpiry = 10
 	// expiriesAtOnce is how many groups the coordinator deletes at a time.
@@ -39,11 +43,15 @@ func (en *Engine) sweepTime() time.Duration {
 
 // SweepGroups keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
 func (en *Engine) SweepGroups() {
+	var warn sync.Once
 	for range en.Every(time.Second) {
 		due := false
 		_ = en.coordinate(func(t *tenure, now time.Time) error {
 			if latest := now.Add(en.sweepTime()); latest.Before(t.sweep) { // the setting has changed
 				t.sweep = latest
+			}
+			if heldBack := en.Catalog.State().AllRead(cluster.FormatKafka); heldBack != nil && en.Config().KafkaGroupExpiry > 0 {
+				warn.Do(func() { en.Log.Warn("kafka.group-expiry has no effect yet", zap.Error(heldBack)) })
 			}
 			if due = !now.Before(t.sweep) && en.Catalog.State().AllRead(cluster.FormatKafka) == nil; due {
 				t.sweep = now.Add(en.sweepTime())
@@ -107,11 +115,11 @@ func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 // storedName is what the partitions have under one name.
 type storedName struct {
 	streams map[uint64]*cluster.Stream // with offsets of Kafka clients
-	used    bool                       // by a native member, a mirror or a restore
+	used    bool                       // by a native member, a mirror or a restore, or lately by anyone
 	wide    bool                       // see groupRecord.Wide
 }
 
-func byName(found []consume.State) map[string]storedName {
+func byName(found []consume.State, lately time.Duration) map[string]storedName {
 	names := make(map[string]storedName)
 	for i := range found {
 		s, n := &found[i], names[found[i].Name]
@@ -121,7 +129,7 @@ func byName(found []consume.State) map[string]storedName {
 		if s.Kafka {
 			n.streams[s.Stream.ID] = s.Stream
 		}
-		n.used = n.used || !s.Kafka || s.Stream.Restoring
+		n.used = n.used || !s.Kafka || s.Stream.Restoring || s.SinceUse != nil && *s.SinceUse < lately
 		n.wide = n.wide || !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
 		names[s.Name] = n
 	}
@@ -134,7 +142,7 @@ func byName(found []consume.State) map[string]storedName {
 func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*cluster.Stream) {
 	began := time.Now()
 	found, silent := en.consumers.Groups(ctx, name)
-	names, unknown := byName(found), make(map[uint64]bool)
+	names, unknown := byName(found, en.sweepTime()+sweepSlack), make(map[uint64]bool)
 	for _, p := range silent {
 		unknown[p.Stream.ID] = true
 	}

@@ -24,7 +24,7 @@ import (
 
 // Applicant returns the client as package consume judges it.
 func (c *Caller) Applicant() consume.Applicant {
-	return consume.Applicant{May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll()}
+	return consume.Applicant{May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(), MayShare: c.MayShareGroup}
 }
 
 // FetchOffsets is consume.Consumers.FetchOffsets for the client and a Kafka group.
@@ -159,8 +159,12 @@ func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 	if key := t.KeyOf(name, r.Member); key != "" {
 		owner = append(t.records[name].ownersOf(c.engine.Catalog.State(), slices.Sorted(t.Topics(key))), c.id.Name)[0]
 	}
+	record := cmp.Or(t.records[name], new(groupRecord))
+	claims := c.mayOwn(record)
 	for _, o := range offsets {
-		t.noteStream(name, o.Stream.ID, owner)
+		if _, known := record.Streams[o.Stream.ID]; !known || claims {
+			t.noteStream(name, o.Stream.ID, owner)
+		}
 	}
 	t.noteClient(name, r.Group)
 	t.records[name].pinned = now.Add(replica.ConfirmTime)

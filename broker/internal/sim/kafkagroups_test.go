@@ -17,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"google.golang.org/grpc"
+
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -103,6 +105,25 @@ func TestKafkaRollingRestart(t *testing.T) {
 	}
 }
 
+func TestKafkaCoordinatorTellsMembersBeforeItStops(t *testing.T) {
+	w := newCluster(t, 3)
+	m := w.kafkaMemberAt(w.coordinator(), w.connectKafka(), "g", "a")
+	heartbeat := func() error {
+		_, err := askKafka(m, &kmsg.HeartbeatRequest{Group: m.group, MemberID: m.id, Generation: m.generation},
+			func(r *kmsg.HeartbeatResponse) int16 { return r.ErrorCode })
+		return err
+	}
+	w.ok(cmp.Or(m.join(), heartbeat()), "join")
+	go m.at.stop()
+	time.Sleep(3 * time.Second)
+	if err := heartbeat(); !errors.Is(err, kerr.NotCoordinator) {
+		t.Errorf("the next heartbeat gets %v", err)
+	}
+	time.Sleep(5 * time.Second)
+	m.at = w.coordinator()
+	w.ok(heartbeat(), "heartbeat")
+}
+
 func TestKafkaCommitOfDeposedCoordinator(t *testing.T) {
 	w := newCluster(t, 3)
 	w.create(&adminv1.Stream{Name: "a"})
@@ -173,7 +194,7 @@ func TestKafkaGroupExpiry(t *testing.T) {
 		w.await("restart", time.Minute, w.settled)
 		kafka = w.connectKafka()
 	}
-	names := []string{"alone", "dead", "member", "native"}
+	names := []string{"alone", "dead", "member", "native", "sought"}
 	remain := func(after time.Duration, want ...string) {
 		t.Helper()
 		time.Sleep(after)
@@ -195,8 +216,13 @@ func TestKafkaGroupExpiry(t *testing.T) {
 	w.ok(group("member").join(), "join")
 	remain(expiry-time.Minute, names...)
 	w.ok(group("alone").commit(0), "commit")
-	remain(expiry-time.Minute, "alone", "member", "native")
-	remain(3*time.Minute, "member", "native")
+	w.ok(w.admin(node, func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewConsumerServiceClient(c).SeekConsumer(ctx,
+			&adminv1.SeekConsumerRequest{Consumer: "sought", To: &adminv1.SeekConsumerRequest_Offset{Offset: 1}})
+		return err
+	}), "seek")
+	remain(expiry-time.Minute, "alone", "member", "native", "sought")
+	remain(4*time.Minute, "member", "native")
 	if stored := node.node().Catalog.State().KafkaGroups; stored["dead"] != nil || stored["alone"] != nil {
 		t.Errorf("the catalog has %v", slices.Collect(maps.Keys(stored)))
 	}

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
@@ -63,6 +64,23 @@ func (d *Door) DropWaiting() {
 	for key := range d.connected.Range {
 		if c := key.(*conn); c.waiting.Load() > 0 {
 			d.Requests.Go(c.hangUp) // closing a TLS connection can block
+		}
+	}
+}
+
+// heartbeatTime is a little more than the usual interval of heartbeats.
+const heartbeatTime = 4 * time.Second
+
+// AwaitMembers waits until the members of groups have learned that another node coordinates them. sarama looks for that
+// node only after such a response, and rebalances if it cannot connect.
+func (d *Door) AwaitMembers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTime)
+	defer cancel()
+	for key := range d.connected.Range {
+		for c := key.(*conn); c.member.Load() && c.ctx.Err() == nil; {
+			if d.Catalog.Leads() || ctx.Err() != nil || !d.Pause(20*time.Millisecond) {
+				return
+			}
 		}
 	}
 }

@@ -12,6 +12,9 @@ import (
 
 // groupCode returns the code of an error about a group or its offsets. again is the one that has the client try again.
 func (c *conn) groupCode(err error, again *kerr.Error) int16 {
+	if err == kerr.NotCoordinator {
+		c.member.Store(false)
+	}
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
 		return c.code(err)
 	}
@@ -28,7 +31,7 @@ func (c *conn) groupCode(err error, again *kerr.Error) int16 {
 		return c.refuse(kerr.OffsetMetadataTooLarge, told.Message)
 	case told.Code == wire.CodeOverloaded, told.Code == wire.CodeNotLeader && again == kerr.CoordinatorLoadInProgress: // clients repeat these in silence
 		return c.refuse(again, told.Message)
-	case told.Bits&wire.ErrorRetriable != 0, told.Code == wire.CodeFenced:
+	case told.Bits&wire.ErrorRetriable != 0:
 		return again.Code
 	}
 	return c.code(err)

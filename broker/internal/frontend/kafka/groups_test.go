@@ -142,6 +142,7 @@ func TestGroupsOnOneNode(t *testing.T) {
 		g.is(g.delete(), kerr.NonEmptyGroup)
 		g.is(g.deleteOffset("orders"), kerr.GroupSubscribedToTopic)
 		g.is(g.deleteOffset("bills"), nil)
+		g.is(g.deleteOffset("bills"), nil) // there is none
 		g.has("bills", 0, -1, "")
 		g.is(g.leave(), nil)
 		g.is(g.delete(), nil)

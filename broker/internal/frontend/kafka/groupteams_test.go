@@ -1,6 +1,7 @@
 package kafka_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -12,10 +13,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestGroupsOfTeams(t *testing.T) {
@@ -67,10 +75,34 @@ func TestGroupsOfTeams(t *testing.T) {
 		for _, code := range []int16{web.beginJoin("shared")().ErrorCode, web.commit("shared", 0, 9, ""), web.delete(), web.deleteOffset("shared")} {
 			web.is(code, kerr.GroupAuthorizationFailed)
 		}
+		shared, stranger := n.Catalog.State().Stream("shared"), n.Engine.As(auth.Identity{Name: "web"})
+		_, err := consume.Of(ReplicaOn(t, n, shared)).Prepare(&wire.Consume{Consumer: web.group, Config: Positions("shared")}, stranger.Applicant())
+		if !errors.Is(err, auth.ErrDenied) {
+			t.Errorf("a native join gets %v", err)
+		}
+		dir, err := creds.Open(certs["web"], creds.Client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		api := adminv1.NewConsumerServiceClient((&Matrix{T: t, Node: n, Certs: map[Role]*creds.Dir{"web": dir}}).Grpc("web"))
+		if _, err := api.DeleteConsumer(t.Context(), &adminv1.DeleteConsumerRequest{Consumer: web.group}); status.Code(err) != codes.PermissionDenied {
+			t.Errorf("consumer rm gets %v", err)
+		}
 		pay = as(t, "pay2")
 		pay.has("shared", 0, 2, "")
 		pay.is(pay.delete(), nil)
 		Eventually(t, "the name is free", func() bool { return web.commit("shared", 0, 9, "") == 0 })
+	})
+
+	t.Run("no-owner", func(t *testing.T) {
+		pay, web := as(t, "pay"), as(t, "web")
+		pay.is(pay.commit("pay.in", 0, 1, ""), nil)
+		pay.is(pay.commit("shared", 0, 1, ""), nil)
+		web.lead("shared", "web.in")
+		web.is(web.commit("web.in", 0, 1, ""), nil)
+		web.is(web.commit("shared", 0, 1, ""), nil)
+		web.is(web.leave(), nil)
+		pay.lead("pay.in", "shared")
 	})
 
 	t.Run("owner-restarts", func(t *testing.T) {

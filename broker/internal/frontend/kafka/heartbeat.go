@@ -9,4 +9,5 @@ import (
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
 	resp.ErrorCode = c.memberCode(c.caller.Heartbeat(r))
+	c.member.Store(resp.ErrorCode == 0)
 }

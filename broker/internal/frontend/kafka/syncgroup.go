@@ -18,6 +18,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	}
 	synced, err := c.caller.SyncGroup(c.ctx, r)
 	if resp.ErrorCode = c.memberCode(err); err == nil {
+		c.member.Store(true)
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 	}
 }

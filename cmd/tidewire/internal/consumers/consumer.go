@@ -61,6 +61,8 @@ type lagJSON struct {
 	AtMost  bool    `json:"at_most,omitempty" doc:"records is an upper limit: the nodes have not counted yet which records match the filters"`
 	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
 	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them, or since its delay ended; 0 if there is none"`
+
+	aged bool // the nodes leave the age out of a list with very many consumers
 }
 
 type consumerPartitionJSON struct {
@@ -101,7 +103,7 @@ func unfinishedOf(r *adminv1.UnfinishedRecord) *unfinishedJSON {
 
 func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
 	out := lagJSON{Records: l.GetRecords(), AtMost: l.GetAtMost(), Bytes: l.GetBytes()}
-	if l.GetOldest() != nil {
+	if out.aged = l.GetOldest() != nil; out.aged {
 		out.Age = max(0, now.Sub(l.Oldest.AsTime()).Truncate(time.Millisecond).Seconds())
 	}
 	return out
@@ -115,6 +117,9 @@ func (l *lagJSON) text() []string {
 	records := prose.Count(l.Records)
 	if l.AtMost {
 		records = "at most " + records
+	}
+	if !l.aged {
+		return []string{records, prose.Size(l.Bytes), "?"}
 	}
 	return []string{records, prose.Size(l.Bytes), prose.Duration(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
 }
@@ -258,7 +263,10 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 	}
 	behind := "nothing"
 	if l := one.Lag.text(); one.Lag.Records > 0 {
-		behind = fmt.Sprintf("%s (about %s), the oldest %s old", prose.Plural(one.Lag.Records, "record"), l[1], l[2])
+		behind = fmt.Sprintf("%s (about %s)", prose.Plural(one.Lag.Records, "record"), l[1])
+		if one.Lag.aged {
+			behind += fmt.Sprintf(", the oldest %s old", l[2])
+		}
 		if one.Lag.AtMost {
 			behind = "at most " + behind
 		}

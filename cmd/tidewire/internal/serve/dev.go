@@ -94,7 +94,7 @@ func DevCommand(a *cli.App) *cobra.Command {
 	c.Flags().IntVar(&nodes, "nodes", 1, "number of nodes to run as one cluster")
 	v.flags(c, "dev", "insecure")
 	c.Flags().VisitAll(func(f *pflag.Flag) { // these flags work, but would fill a page of help that few users of dev need
-		for _, section := range []string{"autopilot-", "limits-", "memory-", "timeouts-", "streams-", "storage-", "telemetry-"} {
+		for _, section := range []string{"autopilot-", "kafka-group-", "limits-", "memory-", "timeouts-", "streams-", "storage-", "telemetry-"} {
 			if strings.HasPrefix(f.Name, section) || strings.HasSuffix(f.Name, "-external") {
 				f.Hidden = true
 			}

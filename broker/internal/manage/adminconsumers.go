@@ -1,0 +1,32 @@
+package manage
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+)
+
+// adminConsumers implements admin.Consumers.
+type adminConsumers struct {
+	*consumersPart
+	engine *engine.Engine
+}
+
+// consumersPart has another name than the method Consumers.
+type consumersPart = consume.Consumers
+
+// ChangeConsumer also protects the Kafka groups of other teams.
+func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+	caller := a.engine.As(*calls.Caller(ctx))
+	for _, id := range change.Streams {
+		if st := a.Catalog.State().Streams[id]; st != nil {
+			if err := caller.MayShareGroup(change.Name, st); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return a.consumersPart.ChangeConsumer(ctx, change)
+}
