@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -400,7 +401,7 @@ func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found 
 	case err == nil:
 		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has changed its leader, or another client has changed the consumer"}
 	}
-	if change.Check {
+	if change.Check || errors.Is(err, auth.ErrDenied) {
 		return nil, err
 	}
 	return nil, fmt.Errorf("%d of %d partitions were changed; repeat the call: %w", len(changed), partitions, err)

@@ -115,7 +115,9 @@ func TestKafkaCoordinatorTellsMembersBeforeItStops(t *testing.T) {
 	}
 	w.ok(cmp.Or(m.join(), heartbeat()), "join")
 	go m.at.stop()
-	time.Sleep(3 * time.Second)
+	time.Sleep(time.Second)
+	_ = m.commit(1) // sarama sends the next heartbeat to the same node, whatever the answer
+	time.Sleep(2 * time.Second)
 	if err := heartbeat(); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("the next heartbeat gets %v", err)
 	}

@@ -46,7 +46,6 @@ type conn struct {
 	answers chan answer
 	waiting atomic.Int32 // answers that are not written yet
 	known   atomic.Bool  // the node knows who the client is
-	member  atomic.Bool  // the client is in a group, and takes this node for its coordinator
 	hangUp  func()
 
 	caller   *engine.Caller

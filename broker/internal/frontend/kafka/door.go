@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
@@ -22,7 +23,8 @@ type Door struct {
 	engine   *engine.Engine
 	port     *port.Port
 
-	converters chan *converter // one for each core, which bounds the memory for unpacked batches
+	converters  chan *converter           // one for each core, which bounds the memory for unpacked batches
+	heardMember atomic.Pointer[time.Time] // when a member of a group last found its coordinator here
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc
@@ -68,20 +70,16 @@ func (d *Door) DropWaiting() {
 	}
 }
 
-// heartbeatTime is a little more than the usual interval of heartbeats.
-const heartbeatTime = 4 * time.Second
+// heartbeatTime covers the usual interval of heartbeats, and a Fetch before one on its connection.
+const heartbeatTime = 5 * time.Second
 
-// AwaitMembers waits until the members of groups have learned that another node coordinates them. sarama looks for that
-// node only after such a response, and rebalances if it cannot connect.
+// AwaitMembers waits for the next heartbeats, if another node has just become the coordinator. sarama looks for that node
+// only after a response tells it to, and rebalances if it cannot connect.
 func (d *Door) AwaitMembers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatTime)
-	defer cancel()
-	for key := range d.connected.Range {
-		for c := key.(*conn); c.member.Load() && c.ctx.Err() == nil; {
-			if d.Catalog.Leads() || ctx.Err() != nil || !d.Pause(20*time.Millisecond) {
-				return
-			}
-		}
+	if heard := d.heardMember.Load(); heard != nil && !d.Catalog.Leads() {
+		ctx, cancel := context.WithDeadline(ctx, heard.Add(heartbeatTime))
+		defer cancel()
+		<-ctx.Done()
 	}
 }
 

@@ -12,9 +12,6 @@ import (
 
 // groupCode returns the code of an error about a group or its offsets. again is the one that has the client try again.
 func (c *conn) groupCode(err error, again *kerr.Error) int16 {
-	if err == kerr.NotCoordinator {
-		c.member.Store(false)
-	}
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
 		return c.code(err)
 	}

@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"time"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
@@ -9,5 +11,7 @@ import (
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
 	resp.ErrorCode = c.memberCode(c.caller.Heartbeat(r))
-	c.member.Store(resp.ErrorCode == 0)
+	if resp.ErrorCode == 0 {
+		c.door.heardMember.Store(new(time.Now()))
+	}
 }

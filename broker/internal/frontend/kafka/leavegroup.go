@@ -7,7 +7,6 @@ import (
 )
 
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
-	c.member.Store(false)
 	leave := func(member string, instance *string) int16 {
 		r := coordinator.Ref{Group: req.Group, Member: member, Instance: orEmpty(instance)}
 		return c.memberCode(c.caller.LeaveGroup(r))

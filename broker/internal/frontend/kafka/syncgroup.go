@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -18,7 +19,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	}
 	synced, err := c.caller.SyncGroup(c.ctx, r)
 	if resp.ErrorCode = c.memberCode(err); err == nil {
-		c.member.Store(true)
+		c.door.heardMember.Store(new(time.Now()))
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 	}
 }
