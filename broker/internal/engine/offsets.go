@@ -127,12 +127,17 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	if made != nil {
 		made()
 	}
+	var ofGroup error
 	for _, o := range offsets {
+		// An error of Confirm concerns the whole commit. franz-go retries only if the first partition has it.
+		if _, is := errors.AsType[*kerr.Error](o.Err); is {
+			ofGroup = o.Err
+		}
 		if o.Changed != "" {
 			c.Acted(auth.ChangeConsumer, o.Stream.Name, fmt.Sprintf("in partition %d, a commit changes consumer %q: %s", o.Partition, name, o.Changed), o.Err)
 		}
 	}
-	return nil
+	return ofGroup
 }
 
 // mayCommit returns the fence of a client that may commit now. A client that is no member may do so only while its group has none.
