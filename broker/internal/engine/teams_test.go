@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -516,15 +517,19 @@ var counts = map[string]func(m *team){
 func TestQuotasHoldOnEveryDoor(t *testing.T) {
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3, ServeNATS, func(c *env.Config) { c.KeepInterval = 200 * time.Millisecond })
-	var all sync.WaitGroup // the tests wait most of the time, so more of them run at once than there are processors
+	// The tests wait for rates, so a few run at once. Under the race detector they need the processor: all at once
+	// would keep a handshake waiting for longer than the client's timeout.
+	var all errgroup.Group
+	all.SetLimit(3)
 	for _, tests := range []map[string]func(*team){rates, counts} {
 		for name, test := range tests {
-			all.Go(func() {
+			all.Go(func() error {
 				t.Run(name, func(t *testing.T) { test(newTeam(t, ca, nodes, auth.Amounts{auth.Streams: 100})) })
+				return nil
 			})
 		}
 	}
-	all.Wait()
+	_ = all.Wait()
 }
 
 // A flood of calls gets refusals. Other callers get none, whether the flood has no identity or that of a team.
