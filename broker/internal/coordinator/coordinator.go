@@ -104,11 +104,8 @@ func (c *Coordinator) Heartbeat(now time.Time, r Ref) error {
 	return nil
 }
 
-// Commit returns nil if a client may commit offsets now. A client that is no member may do so only while the group has none.
+// Commit returns nil if a member may commit offsets now.
 func (c *Coordinator) Commit(now time.Time, r Ref) error {
-	if r.Generation < 0 && !c.HasMembers(r.Group) {
-		return nil
-	}
 	g, m, err := c.current(r)
 	if err != nil {
 		return err

@@ -148,12 +148,13 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	default:
 		m.interrupt(kerr.FencedInstanceID)
 		delete(g.byID, formerID)
-		g.fence, g.changed = "", g.changed || g.state == Stable
+		g.fence = ""
 	}
 	m.id, m.request, g.byID[id] = id, r, m
 	m.hear(now)
 	if r.Instance != "" {
 		g.static[r.Instance] = m
+		g.changed = g.changed || id != formerID // a coordinator that restores an earlier id would fence the member
 	}
 	g.subscribe(r.Topics, 1)
 	g.subscribe(before.Topics, -1)

@@ -51,6 +51,18 @@ func TestMissingMemberDelaysARebalanceBriefly(t *testing.T) {
 	}
 }
 
+func TestStaticMemberRestartsDuringARebalance(t *testing.T) {
+	w := newWorld(t, 1<<20)
+	var stored []Saved
+	w.Changed = func(name string) { stored = w.Save(name) }
+	w.stable("pod")
+	w.join(request("", ""))
+	restarted := w.join(request("", "pod")).is(w, nil)
+	w.Reset()
+	w.is(w.restore(w.now, w.open("g"), &stored[0]), nil)
+	w.join(request(restarted.Member, "pod")).is(w, errWaits)
+}
+
 func FuzzRestore(f *testing.F) {
 	w := newWorld(f, 1<<20)
 	w.stable("", "pod")
