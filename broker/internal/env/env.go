@@ -51,6 +51,7 @@ type Env struct {
 	CaughtUp    atomic.Bool   // the node has known the latest catalog since its start
 	usingFormat atomic.Int64  // the newest format for which useFormat was started
 
+	Started   atomic.Bool // the node serves all its protocols
 	Draining  atomic.Bool // the node stops
 	Stalled   atomic.Bool // a write hangs, and clients are sent to other nodes
 	failure   atomic.Pointer[error]

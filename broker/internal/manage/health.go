@@ -27,6 +27,7 @@ func (mg *Manager) readyChecks() []web.Check {
 		{Name: "partitions", Func: mg.CheckPartitions, Note: mg.notePartitions},
 		{Name: "disk", Func: mg.checkDisk, Note: mg.noteTiering},
 		{Name: "writes", Func: mg.checkWrites},
+		{Name: "started", Func: mg.checkStarted},
 		{Name: "replicas", Func: mg.placer.CheckReplicas, With: "replicas"},
 	}
 }
@@ -44,6 +45,13 @@ func (mg *Manager) noteTiering() string {
 		return "old records stay on the disks, because they cannot be moved to the object store: " + mg.openly(why)
 	}
 	return ""
+}
+
+func (mg *Manager) checkStarted() error {
+	if !mg.Started.Load() {
+		return errors.New("the node is starting, and does not serve all protocols yet")
+	}
+	return nil
 }
 
 func (mg *Manager) checkDraining() error {

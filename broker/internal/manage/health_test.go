@@ -17,7 +17,7 @@ func TestReady(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	Connect(t, n).StreamOf("orders")
 	AwaitHTTP(t, n, "/livez", 200, "ok")
-	AwaitHTTP(t, n, "/readyz?verbose", 200, "[+] loops\n[+] not-draining\n[+] catalog\n[+] partitions\n[+] disk\n[+] writes\nok\n")
+	AwaitHTTP(t, n, "/readyz?verbose", 200, "[+] loops\n[+] not-draining\n[+] catalog\n[+] partitions\n[+] disk\n[+] writes\n[+] started\nok\n")
 	AwaitHTTP(t, n, "/version", 200, `"version":"`+env.Version+`","commit":"unknown"`)
 	AwaitHTTP(t, n, "/debug/pprof/", 404, "nothing here")
 }
