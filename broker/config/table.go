@@ -82,7 +82,7 @@ var table = finish([]Setting{
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
 		Doc: "one more `ADDRESS` for Kafka clients. They learn the own addresses of the nodes there. It counts only with kafka.enabled"},
 	{Key: "kafka.group-expiry", Kind: Duration, None: true, Min: 1000 * ms, Max: 3650 * day, field: func(c *Config) any { return &c.KafkaGroupExpiry },
-		Doc: "delete a Kafka consumer group that is unused for this time. It is unused while it has no member and no commit. Set it on all nodes"},
+		Doc: "delete a Kafka consumer group that is unused for this time. It is unused while it has no member, no commit and no seek. Set it on all nodes"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
 		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },

@@ -1,9 +1,11 @@
 // Package saved has a consumer of one partition as a backup holds it. It does no I/O.
 //
-// The encoding is a snapshot of package consumers with exactly one consumer.
+// The encoding is a snapshot of package consumers with exactly one consumer. A consumer with a Kafka commit has no
+// use for its mark, so the mark holds its Group as JSON.
 package saved
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -17,7 +19,14 @@ type Consumer struct {
 	Config    wire.ConsumerConfig
 	Note      string // of a NATS consumer: its NATS name, a space, and its settings as JSON
 	Committed bool
+	Group     Group // only if Committed
 	Progress
+}
+
+// Group is what the coordinator knows of a Kafka group, and the partition does not.
+type Group struct {
+	Owner string  `json:",omitempty"` // the identity of the first member that committed
+	ID    *[]byte `json:",omitempty"` // the group.id, if that is not the consumer's name
 }
 
 // Progress says how far a consumer is.
@@ -50,7 +59,11 @@ func Decode(b []byte) (*Consumer, error) {
 	if len(all) != 1 {
 		return nil, fmt.Errorf("%w: %d consumers instead of one", consumers.ErrFormat, len(all))
 	}
-	return Of(all[0]), nil
+	c := Of(all[0])
+	if c.Committed && c.Note == "" && json.Unmarshal([]byte(c.Mark), &c.Group) == nil {
+		c.Mark = ""
+	}
+	return c, nil
 }
 
 // Encode returns the bytes that a backup stores.
@@ -61,6 +74,10 @@ func (c *Consumer) state() *consumers.State {
 	var commands consumers.Commands
 	c.Create(&commands)
 	c.Advance(&consumers.Consumer{ID: 1}, &commands)
+	if c.Group != (Group{}) {
+		mark, _ := json.Marshal(c.Group) // it has no type that can fail
+		commands.Mark(1, string(mark))
+	}
 	state := new(consumers.State)
 	for _, entry := range commands.Entries() {
 		if err := state.Apply(entry); err != nil {

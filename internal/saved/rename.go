@@ -77,6 +77,7 @@ var ErrPushes = errors.New("it would push old records to the subscribers of the 
 
 // Rename makes the consumer one of the renamed stream. Errors: ErrPushes, consumers.ErrFormat.
 func (c *Consumer) Rename(r Renaming) error {
+	c.Group.Owner = "" // or the members of the group would need to read the copy too
 	c.Config.Filters = r.filters(c.Config.Filters)
 	if dead := c.Config.DeadLetter; dead != "" && slices.ContainsFunc(r.Subjects, func(f string) bool { return wire.Match(f, dead) }) {
 		c.Config.DeadLetter = r.Subject(dead)

@@ -45,10 +45,9 @@ type State struct {
 	admin.ConsumerState
 	StreamID uint64
 
-	Committed bool           `json:",omitempty"` // see consumers.Consumer
-	Unwatched bool           `json:",omitempty"` // see idle.go
-	Kafka     bool           `json:",omitempty"` // only Kafka clients use it; only in the answer to Groups
-	SinceUse  *time.Duration `json:",omitempty"` // only in that answer too; see idleGroups.since
+	Committed bool `json:",omitempty"` // see consumers.Consumer
+	Unwatched bool `json:",omitempty"` // see idle.go
+	Kafka     bool `json:",omitempty"` // only Kafka clients use it; only in the answer to Groups
 
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.

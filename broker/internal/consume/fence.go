@@ -19,7 +19,7 @@ import (
 type Generation struct {
 	Fence  string // unique to the generation and its coordinator
 	Number uint64 // of the request; the coordinator counts them
-	Alone  bool   // the client is no member of the group
+	Alone  bool   // the client is not a member of the group
 
 	// Confirm returns nil if the generation is current at some time during the call. The offsets are about to change.
 	Confirm func(context.Context, []*Offset) error

@@ -45,7 +45,7 @@ func (g *idleGroups) use(now time.Time, names ...string) {
 	}
 }
 
-// choose decides which groups the node skips. It keeps the map.
+// choose decides which groups the node skips. It takes ownership of groups.
 func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -59,16 +59,6 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 	if g.skipped = nil; len(groups) > mostIdle {
 		g.skipped = groups
 	}
-}
-
-// since returns the time since the last use of a group, or nil if the node knows of none.
-func (g *idleGroups) since(name string) *time.Duration {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if u, known := g.used[name]; known {
-		return new(time.Since(u.last))
-	}
-	return nil
 }
 
 func (g *idleGroups) current() map[string]bool {

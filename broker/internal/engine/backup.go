@@ -21,6 +21,9 @@ type SavedPartition struct {
 	Removals  uint64
 }
 
+// mostPageBytes ends a page that long ids of Kafka groups have enlarged.
+const mostPageBytes = 2 << 20
+
 // SavePartition returns the first consumers of a partition whose names follow after, as far as the client may see them.
 func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
 	st, err := c.byNumber(ctx, auth.Describe, stream)
@@ -30,7 +33,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 	if err != nil {
 		return out, err
 	}
-	for len(out.Consumers) == 0 {
+	for size := 0; len(out.Consumers) == 0; {
 		page, err := c.engine.consumers.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
@@ -38,9 +41,17 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		for _, one := range page.Consumers {
 			if after = one.Name; scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
 				out.Withheld = true
-			} else {
-				out.Consumers, out.Next = append(out.Consumers, one.Data), one.Name
+				continue
 			}
+			data, err := c.engine.withGroup(st, one.Name, one.Data)
+			if err != nil {
+				return out, err
+			}
+			if size += len(data); size > mostPageBytes && len(out.Consumers) > 0 {
+				out.Removals = page.Removals
+				return out, nil
+			}
+			out.Consumers, out.Next = append(out.Consumers, data), one.Name
 		}
 		if out.Removals = page.Removals; !page.More {
 			out.Next = ""
@@ -75,7 +86,10 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 		return "", err
 	}
 	defer made()
-	return halted, en.consumers.Restore(ctx, st, partition, one)
+	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
+		return "", err
+	}
+	return halted, c.restoreGroup(ctx, st, one)
 }
 
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a

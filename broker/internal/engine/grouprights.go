@@ -150,7 +150,7 @@ func (c *Caller) MayShareGroup(name string, st *cluster.Stream) error {
 		Advice: "it is a Kafka group that also reads topics which this client may not read; choose another name"}
 }
 
-// mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as after a restore.
+// mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as after an upgrade.
 // Otherwise these offsets may belong to another team.
 func (c *Caller) mayOwn(r *groupRecord) bool {
 	for id, owner := range r.Streams {

@@ -1,82 +1,109 @@
 package engine
 
 import (
+	"bytes"
 	"encoding/json"
+	"maps"
 
 	"github.com/klauspost/compress/s2"
 )
 
 // The limits of the records of Kafka groups in the catalog, in compressed bytes. A group whose members do not fit
-// rebalances at the next coordinator. That node's first sweep rebuilds the other records that did not fit.
+// rebalances at the next coordinator. If the rest does not fit either, that node finds the offsets, but not their owner.
 const (
-	mostRecordBytes  = 1 << 20
-	mostMembersBytes = 8 << 20 // of all records with members; one identity gets at most half
-	mostEmptyBytes   = 8 << 20 // of all other records
+	mostRecordBytes = 1 << 20
+	mostPoolBytes   = 8 << 20 // of all records with members, and of all others; one identity gets at most half of each
 )
 
-// savedSize is the size of a record with members, and the identity of its first member.
-type savedSize struct {
-	owner string
+// roomShare is the part of the room to which a record counts.
+type roomShare struct {
+	members bool
+	owner   string
+}
+
+func (r *groupRecord) share() (s roomShare) {
+	if len(r.Groups) > 0 && len(r.Groups[0].Members) > 0 {
+		return roomShare{true, r.Groups[0].Members[0].Owner.Name}
+	}
+	for _, owner := range r.Streams {
+		s.owner = max(s.owner, owner)
+	}
+	return s
+}
+
+type storedRecord struct {
+	roomShare
 	bytes int
 }
 
-func (r *groupRecord) owner() string {
-	if len(r.Groups) == 0 || len(r.Groups[0].Members) == 0 {
-		return ""
-	}
-	return r.Groups[0].Members[0].Owner.Name
-}
-
-// groupRoom keeps one write within the limits.
+// groupRoom keeps the records within the limits.
 type groupRoom struct {
-	stored         map[string][]byte
-	saved          map[string]savedSize
-	byOwner        map[string]int
-	members, empty int
+	stored  map[string]storedRecord
+	shares  map[roomShare]int
+	pools   map[bool]int    // by roomShare.members
+	missing map[string]bool // the names whose records do not fit
 }
 
-// newGroupRoom counts the stored records. The room keeps saved up to date.
-func newGroupRoom(stored map[string][]byte, saved map[string]savedSize) *groupRoom {
-	room := &groupRoom{stored: stored, saved: saved, byOwner: make(map[string]int)}
-	for name, data := range stored {
-		room.count(name, data, 1)
+func newGroupRoom() *groupRoom {
+	return &groupRoom{make(map[string]storedRecord), make(map[roomShare]int), make(map[bool]int), make(map[string]bool)}
+}
+
+// take counts a record, if it fits.
+func (room *groupRoom) take(name string, r *groupRecord, data []byte) bool {
+	s, most := storedRecord{r.share(), len(name) + len(data)}, mostPoolBytes/2
+	if s.members && s.owner == "" { // the cluster has no identities
+		most = mostPoolBytes
 	}
-	return room
-}
-
-// count adds (1) or subtracts (-1) a record.
-func (room *groupRoom) count(name string, data []byte, sign int) {
-	if s, has := room.saved[name]; has {
-		room.members += sign * s.bytes
-		room.byOwner[s.owner] += sign * s.bytes
-	} else if data != nil {
-		room.empty += sign * (len(name) + len(data))
+	if s.bytes > mostRecordBytes || room.pools[s.members]+s.bytes > mostPoolBytes || room.shares[s.roomShare]+s.bytes > most {
+		return false
 	}
+	room.stored[name] = s
+	room.pools[s.members] += s.bytes
+	room.shares[s.roomShare] += s.bytes
+	return true
 }
 
-// encode returns what the catalog shall have for a name; nil for nothing. cut says that the members did not fit. r may be nil.
+func (room *groupRoom) free(name string) {
+	s := room.stored[name]
+	room.pools[s.members] -= s.bytes
+	if room.shares[s.roomShare] -= s.bytes; room.shares[s.roomShare] == 0 {
+		delete(room.shares, s.roomShare)
+	}
+	delete(room.stored, name)
+	delete(room.missing, name)
+}
+
+// encode returns what the catalog shall have for a name; nil for nothing. cut says that some of r does not fit. r may be nil.
 func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, cut bool) {
-	room.count(name, room.stored[name], -1)
-	delete(room.saved, name)
-	if r == nil {
+	if room.free(name); r == nil {
 		return nil, false
 	}
-	if data = r.encode(); r.Groups != nil {
-		s := savedSize{r.owner(), len(name) + len(data)}
-		cut = s.bytes > mostRecordBytes || room.members+s.bytes > mostMembersBytes ||
-			s.owner != "" && room.byOwner[s.owner]+s.bytes > mostMembersBytes/2
-		if cut {
-			r.Groups = nil
-			data = r.encode()
-		} else {
-			room.saved[name] = s
+	if data = r.encode(); room.take(name, r, data) {
+		return data, false
+	}
+	r.Groups = nil
+	if data = r.encode(); room.take(name, r, data) {
+		return data, true
+	}
+	room.missing[name] = true
+	return nil, true
+}
+
+// changes returns the records that differ from the stored ones, and the names that do not fit. While a record is
+// missing, so is that of unsweptName: the next coordinator must not rely on the others being complete.
+func (room *groupRoom) changes(records map[string]*groupRecord, stored map[string][]byte) (changed map[string][]byte, cut []string) {
+	changed = make(map[string][]byte)
+	for name, r := range records {
+		data, partial := room.encode(name, r)
+		if changed[name] = data; partial {
+			cut = append(cut, name)
 		}
 	}
-	if r.Groups == nil && room.empty+len(name)+len(data) > mostEmptyBytes {
-		data = nil
+	if len(room.missing) > 0 {
+		changed[unsweptName], _ = room.encode(unsweptName, nil)
 	}
-	room.count(name, data, 1)
-	return data, cut
+	maps.DeleteFunc(changed, func(name string, data []byte) bool { return bytes.Equal(data, stored[name]) })
+	return changed, cut
 }
 
 func (r *groupRecord) encode() []byte {
@@ -84,7 +111,7 @@ func (r *groupRecord) encode() []byte {
 	return s2.EncodeBetter(nil, plain)
 }
 
-// decodeGroup returns a record also with an error.
+// decodeGroup never returns a nil record.
 func decodeGroup(data []byte) (*groupRecord, error) {
 	r := &groupRecord{Streams: make(map[uint64]string)}
 	plain, err := s2.Decode(nil, data)

@@ -31,7 +31,7 @@ type tenure struct {
 	term    storage.Term    // of the catalog
 	leading <-chan struct{} // the catalog returns another one after this node has lost the lead
 	began   time.Time
-	fence   string // of clients that are no members
+	fence   string // of clients that are not members
 	commits uint64
 	used    bool // the catalog stores the records. Until a client uses a group, the cluster can keep an older format
 
@@ -39,7 +39,7 @@ type tenure struct {
 	next, writing *groupWrite
 	sweep         time.Time // when the next one is due
 
-	saved map[string]savedSize // of the records with members; after loadGroups, only storeGroups uses it
+	room *groupRoom // after loadGroups, only storeGroups uses it
 }
 
 // GroupError is an error of Kafka's group protocol, with an explanation for the operator.

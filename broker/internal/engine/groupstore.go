@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -83,7 +82,7 @@ func (t *tenure) idOf(name string) string {
 }
 
 // durably is coordinate, and then waits until the catalog has all changes to a name. So the next coordinator never
-// continues a generation that this one has replaced.
+// restores an assignment that this one has replaced.
 func (en *Engine) durably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
 	var awaited *groupWrite
 	err := en.coordinate(func(t *tenure, now time.Time) error {
@@ -160,17 +159,14 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 	}
 	ctx, cancel := context.WithTimeout(en.Ctx, storeTime)
 	defer cancel()
-	room := newGroupRoom(state.KafkaGroups, t.saved)
+	changed, cut := t.room.changes(records, state.KafkaGroups)
+	if len(cut) > 0 {
+		en.Log.Warn("the catalog has no room for some Kafka groups, so they will rebalance and may lose their owner "+
+			"when the coordinator changes; delete unused groups, or set kafka.group-expiry",
+			zap.Int("groups", len(cut)), zap.String("example", cut[0]))
+	}
 	entry, size := make(map[string][]byte), 0
-	for name, r := range records {
-		data, cut := room.encode(name, r)
-		if cut {
-			en.Log.Warn("the catalog has no room for the members of a Kafka group, so it will rebalance when the coordinator changes",
-				zap.String("group", name))
-		}
-		if bytes.Equal(data, state.KafkaGroups[name]) {
-			continue
-		}
+	for name, data := range changed {
 		if entry[name], size = data, size+len(name)+len(data); size >= mostRecordBytes {
 			if err := en.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
 				return err
@@ -186,7 +182,7 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 
 // loadGroups fills a new tenure from the catalog.
 func (en *Engine) loadGroups(t *tenure) {
-	t.records, t.saved = make(map[string]*groupRecord), make(map[string]savedSize)
+	t.records, t.room = make(map[string]*groupRecord), newGroupRoom()
 	t.used = len(en.Catalog.State().KafkaGroups) > 0
 	for name, data := range en.Catalog.State().KafkaGroups {
 		r, err := decodeGroup(data)
@@ -196,11 +192,9 @@ func (en *Engine) loadGroups(t *tenure) {
 		if err != nil {
 			en.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
 		}
-		if t.records[name] = r; err != nil || r.Until == 0 && r.Groups == nil {
+		if t.records[name] = r; !t.room.take(name, r, data) || err != nil || r.Until == 0 && r.Groups == nil {
 			t.changed(name)
 		}
-		if r.Groups != nil {
-			t.saved[name], r.Groups = savedSize{r.owner(), len(name) + len(data)}, nil
-		}
+		r.Groups = nil
 	}
 }

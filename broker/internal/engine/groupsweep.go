@@ -16,17 +16,14 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 const (
 	// sweepEvery is how often the coordinator compares its records with the partitions, unless groups expire sooner.
 	sweepEvery = 10 * time.Minute
-	// sweepAgain is the time until the next sweep while a stream has answered none.
+	// sweepAgain is the time until the next sweep while a stream has not answered any sweep.
 	sweepAgain = 5 * time.Second
-	// sweepSlack is how late a sweep may be.
-	sweepSlack = time.Second + peer.StatusTime
 	// sweepsPerExpiry is how many sweeps there are within Config.KafkaGroupExpiry, at least.
 	sweepsPerExpiry = 10
 	// expiriesAtOnce is how many groups the coordinator deletes at a time.
@@ -114,22 +111,23 @@ func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 
 // storedName is what the partitions have under one name.
 type storedName struct {
-	streams map[uint64]*cluster.Stream // with offsets of Kafka clients
-	used    bool                       // by a native member, a mirror or a restore, or lately by anyone
+	streams map[uint64]*cluster.Stream // with a consumer of that name
+	kafka   []uint64                   // those of them with offsets of Kafka clients
+	used    bool                       // by a native member, a mirror or a restore
 	wide    bool                       // see groupRecord.Wide
 }
 
-func byName(found []consume.State, lately time.Duration) map[string]storedName {
+func byName(found []consume.State) map[string]storedName {
 	names := make(map[string]storedName)
 	for i := range found {
 		s, n := &found[i], names[found[i].Name]
 		if n.streams == nil {
 			n.streams = make(map[uint64]*cluster.Stream)
 		}
-		if s.Kafka {
-			n.streams[s.Stream.ID] = s.Stream
+		if n.streams[s.Stream.ID] = s.Stream; s.Kafka {
+			n.kafka = append(n.kafka, s.Stream.ID)
 		}
-		n.used = n.used || !s.Kafka || s.Stream.Restoring || s.SinceUse != nil && *s.SinceUse < lately
+		n.used = n.used || !s.Kafka || s.Stream.Restoring
 		n.wide = n.wide || !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
 		names[s.Name] = n
 	}
@@ -142,7 +140,7 @@ func byName(found []consume.State, lately time.Duration) map[string]storedName {
 func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*cluster.Stream) {
 	began := time.Now()
 	found, silent := en.consumers.Groups(ctx, name)
-	names, unknown := byName(found, en.sweepTime()+sweepSlack), make(map[uint64]bool)
+	names, unknown := byName(found), make(map[uint64]bool)
 	for _, p := range silent {
 		unknown[p.Stream.ID] = true
 	}
@@ -155,7 +153,7 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 			t.noteSweep(now, unknown)
 		}
 		for name, n := range names {
-			for id := range n.streams {
+			for _, id := range n.kafka {
 				t.noteStream(name, id, "")
 			}
 			if n.wide && t.records[name] == nil {
@@ -177,7 +175,7 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 			}
 			if n.used && len(r.Streams) > 0 {
 				en.noteUse(t, name)
-			} else if complete && len(n.streams) > 0 {
+			} else if !n.used && complete && len(n.streams) > 0 {
 				unused[name] = n.streams
 			}
 		}

@@ -140,7 +140,7 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	return ofGroup
 }
 
-// mayCommit returns the fence of a client that may commit now. A client that is no member may do so only while its group has none.
+// mayCommit returns the fence of a client that may commit now. A client that is not a member may do so only while its group has none.
 func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics []string) (fence string, err error) {
 	name := importnames.GroupName(r.Group)
 	if r.Generation < 0 && !slices.ContainsFunc(t.Related(name, c.id.Name, topics), t.HasMembers) {
@@ -160,15 +160,14 @@ func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 
 // noteStreams adds the streams of a commit to the record of its group.
 func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*consume.Offset) {
-	name, owner := importnames.GroupName(r.Group), ""
-	if key := t.KeyOf(name, r.Member); key != "" {
-		owner = append(t.records[name].ownersOf(c.engine.Catalog.State(), slices.Sorted(t.Topics(key))), c.id.Name)[0]
-	}
-	record := cmp.Or(t.records[name], new(groupRecord))
-	claims := c.mayOwn(record)
+	name := importnames.GroupName(r.Group)
+	record, subscribed := cmp.Or(t.records[name], new(groupRecord)), slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
+	owner, claims := append(record.ownersOf(c.engine.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
 	for _, o := range offsets {
-		if _, known := record.Streams[o.Stream.ID]; !known || claims {
+		if _, known := record.Streams[o.Stream.ID]; (!known || claims) && slices.Contains(subscribed, o.Stream.Name) {
 			t.noteStream(name, o.Stream.ID, owner)
+		} else { // no join has checked that the owner may read this topic
+			t.noteStream(name, o.Stream.ID, "")
 		}
 	}
 	t.noteClient(name, r.Group)

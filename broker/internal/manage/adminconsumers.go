@@ -18,7 +18,7 @@ type adminConsumers struct {
 // consumersPart has another name than the method Consumers.
 type consumersPart = consume.Consumers
 
-// ChangeConsumer also protects the Kafka groups of other teams.
+// ChangeConsumer also protects the Kafka groups of other teams, and keeps a group from expiring after a seek.
 func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
 	caller := a.engine.As(*calls.Caller(ctx))
 	for _, id := range change.Streams {
@@ -26,6 +26,11 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.Consume
 			if err := caller.MayShareGroup(change.Name, st); err != nil {
 				return nil, err
 			}
+		}
+	}
+	if !change.Check && !change.Remove {
+		if err := a.engine.NoteSeek(ctx, change.Name); err != nil {
+			return nil, err
 		}
 	}
 	return a.consumersPart.ChangeConsumer(ctx, change)

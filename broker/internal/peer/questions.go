@@ -27,6 +27,7 @@ const (
 	AskPublish      Question = 8  // a batch; nothing, when it is stored
 	AskConsumers    Question = 9  // a name, or a change; the consumers in the partitions that the node leads
 	AskOffsets      Question = 10 // a consumer, partitions, and what to do there; its offset in each
+	AskGroupNews    Question = 11 // a seek or a restore of a Kafka group; nothing, when the coordinator has stored it
 	AskErase        Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads
 	AskErased       Question = 16 // a group; how far its replica is with the erasures
 	AskSees         Question = 17 // a chunk; why the store of the node lacks its object, or ""

@@ -114,14 +114,15 @@ func TestKafkaCoordinatorTellsMembersBeforeItStops(t *testing.T) {
 		return err
 	}
 	w.ok(cmp.Or(m.join(), heartbeat()), "join")
-	go m.at.stop()
-	time.Sleep(time.Second)
-	_ = m.commit(1) // sarama sends the next heartbeat to the same node, whatever the answer
-	time.Sleep(2 * time.Second)
+	old, stopped := m.at.node(), make(chan struct{})
+	go func() { m.at.stop(); close(stopped) }()
+	w.until("the handover", func() bool { return !old.Catalog.Leads() })
+	_ = m.commit(1)             // sarama sends the next heartbeat to the same node, whatever the answer
+	time.Sleep(3 * time.Second) // its heartbeat interval
 	if err := heartbeat(); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("the next heartbeat gets %v", err)
 	}
-	time.Sleep(5 * time.Second)
+	<-stopped
 	m.at = w.coordinator()
 	w.ok(heartbeat(), "heartbeat")
 }
@@ -141,7 +142,7 @@ func TestKafkaCommitOfDeposedCoordinator(t *testing.T) {
 	})
 	w.heal()
 	err := <-late
-	time.Sleep(10 * time.Second)
+	w.await("the end of the partition", patience, w.settled)
 	if next.at = w.coordinator(); err == nil || must(next.fetch()) != 90 {
 		t.Errorf("the late commit gets %v, and the group is at %d", err, must(next.fetch()))
 	}
@@ -157,7 +158,7 @@ func TestKafkaGroupsBesidePartitionWithoutLeader(t *testing.T) {
 	}
 	fine, stuck := w.kafkaMemberAt(w.coordinator(), kafka, "fine", "a"), w.kafkaMemberAt(w.coordinator(), kafka, "stuck", lone)
 	w.ok(cmp.Or(fine.commit(1), stuck.commit(2)), "commit")
-	time.Sleep(2 * time.Second) // for the first sweep of the cluster
+	w.until("the first sweep", func() bool { return fine.at.node().Catalog.State().KafkaGroups["/unswept"] != nil })
 	w.leader(lone).kill()
 	time.Sleep(time.Minute)
 
@@ -218,11 +219,7 @@ func TestKafkaGroupExpiry(t *testing.T) {
 	w.ok(group("member").join(), "join")
 	remain(expiry-time.Minute, names...)
 	w.ok(group("alone").commit(0), "commit")
-	w.ok(w.admin(node, func(ctx context.Context, c *grpc.ClientConn) error {
-		_, err := adminv1.NewConsumerServiceClient(c).SeekConsumer(ctx,
-			&adminv1.SeekConsumerRequest{Consumer: "sought", To: &adminv1.SeekConsumerRequest_Offset{Offset: 1}})
-		return err
-	}), "seek")
+	w.seekGroup(node, "sought", 1)
 	remain(expiry-time.Minute, "alone", "member", "native", "sought")
 	remain(4*time.Minute, "member", "native")
 	if stored := node.node().Catalog.State().KafkaGroups; stored["dead"] != nil || stored["alone"] != nil {
@@ -232,6 +229,37 @@ func TestKafkaGroupExpiry(t *testing.T) {
 	w.ok(group("alone").commit(0), "commit")
 	node.skew = 24 * time.Hour
 	remain(2*time.Minute, "alone", "member", "native")
+}
+
+func TestKafkaGroupExpiryAfterSeekAndFailover(t *testing.T) {
+	const expiry = 3 * time.Minute
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.KafkaGroupExpiry = expiry }
+	w.boot(3)
+	topic := ""
+	for i := 0; topic == "" || w.leader(topic) == w.coordinator(); i++ {
+		topic = fmt.Sprint("a", i)
+		w.create(&adminv1.Stream{Name: topic})
+	}
+	w.publishMore(w.connect(), topic, 1, ledger{})
+	kafka := w.connectKafka()
+	sought, dead := w.kafkaMemberAt(w.coordinator(), kafka, "sought", topic), w.kafkaMemberAt(w.coordinator(), kafka, "dead", topic)
+	w.ok(cmp.Or(sought.commit(0), dead.commit(0)), "commit")
+	time.Sleep(expiry - time.Minute)
+	w.seekGroup(w.leader(topic), "sought", 1)
+	w.leader(topic).kill()
+	time.Sleep(expiry - time.Minute)
+	if got := [2]int64{must(sought.fetch()), must(dead.fetch())}; got != [2]int64{1, -1} {
+		t.Errorf("the groups with and without a seek are at %v", got)
+	}
+}
+
+func (w *world) seekGroup(at *machine, name string, offset uint64) {
+	w.ok(w.admin(at, func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewConsumerServiceClient(c).SeekConsumer(ctx,
+			&adminv1.SeekConsumerRequest{Consumer: name, To: &adminv1.SeekConsumerRequest_Offset{Offset: offset}})
+		return err
+	}), "seek")
 }
 
 func TestIdleKafkaGroupsGiveOneFinding(t *testing.T) {

@@ -19,8 +19,11 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -94,6 +97,56 @@ func TestGroupsOfTeams(t *testing.T) {
 		Eventually(t, "the name is free", func() bool { return web.commit("shared", 0, 9, "") == 0 })
 	})
 
+	// own leaves an empty group that pay owns.
+	own := func(t *testing.T, topics ...string) {
+		pay := as(t, "pay")
+		pay.lead(topics...)
+		for _, topic := range topics {
+			pay.is(pay.commit(topic, 0, 0, ""), nil)
+		}
+		pay.is(pay.leave(), nil)
+	}
+
+	t.Run("commit-in-a-private-topic", func(t *testing.T) {
+		own(t, "shared")
+		web := as(t, "web")
+		web.lead("shared")
+		web.is(web.commit("web.in", 0, 1, ""), nil)
+		web.is(web.leave(), nil)
+		as(t, "pay2").lead("shared")
+	})
+
+	t.Run("native-member", func(t *testing.T) {
+		own(t, "pay.in", "shared")
+		native, err := client.Connect(t.Context(), n.Address, client.WithCertificates(certs["pay"]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer native.Close()
+		web := as(t, "web")
+		if _, err := native.Consumer(t.Context(), web.group, "pay.in"); err != nil {
+			t.Fatal(err)
+		}
+		web.is(web.commit("shared", 0, 9, ""), kerr.GroupAuthorizationFailed)
+	})
+
+	t.Run("pay:restored", func(t *testing.T) {
+		own(t, "pay.in", "shared")
+		target := StartSecure(t, ca, withDoor)
+		for to, from := range map[string]string{"pay.in": "pay.in", "shared": "shared", "copy": "shared"} {
+			restoreConsumers(t, n, from, target, to)
+		}
+		for _, who := range []string{"pay", "pay2", "web"} {
+			AddRules(t, target, Allow(Role(who), auth.RightRead, who[:3]+".>"), Allow(Role(who), auth.RightRead, "shared"))
+		}
+		web := dialGroup(t, target, "pay:restored", certs["web"])
+		web.is(web.beginJoin("shared")().ErrorCode, kerr.GroupAuthorizationFailed)
+		if listed, err := target.Engine.As(auth.Identity{Name: "pay"}).ListGroups(t.Context()); listed[web.group].State == "" {
+			t.Errorf("the groups are %v, %v", listed, err)
+		}
+		dialGroup(t, target, web.group, certs["pay2"]).lead("pay.in", "shared")
+	})
+
 	t.Run("no-owner", func(t *testing.T) {
 		pay, web := as(t, "pay"), as(t, "web")
 		pay.is(pay.commit("pay.in", 0, 1, ""), nil)
@@ -155,6 +208,29 @@ func TestGroupsOfTeams(t *testing.T) {
 		audited(t, `removes member \"pod-1\" from consumer \"quota\"`)
 		as(t, "few").lead("shared")
 	})
+}
+
+// restoreConsumers copies the consumers of a stream to a new one, as a backup and a restore do.
+func restoreConsumers(t *testing.T, source *node.Node, from string, target *node.Node, to string) {
+	t.Helper()
+	admin := auth.Identity{Name: "admin"}
+	page, err := source.Engine.As(admin).SavePartition(t.Context(), source.Catalog.State().Stream(from).ID, 0, "")
+	st := CreateOn(t, target, cluster.StreamSpec{Name: to, Subjects: []string{to}, Restoring: true})
+	for i := 0; i < len(page.Consumers) && err == nil; i++ {
+		var one *saved.Consumer
+		if one, err = saved.Decode(page.Consumers[i]); err == nil && from != to {
+			err = one.Rename(saved.Renaming{From: from, To: to, Subjects: []string{from}})
+		}
+		if err == nil {
+			_, err = target.Engine.As(admin).RestoreConsumer(t.Context(), st.ID, 0, one.Encode())
+		}
+	}
+	if err == nil {
+		_, err = target.Engine.As(admin).UpdateStream(t.Context(), to, cluster.StreamUpdate{Restored: true}, false)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 // The first commit of a team waits for a stream without a leader only if a consumer there holds the name.

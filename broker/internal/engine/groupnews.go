@@ -1,0 +1,96 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// groupNews tells the coordinator of a seek or a restore, which can change the offsets of a Kafka group at any node.
+type groupNews struct {
+	Name   string
+	Stream uint64 `json:",omitempty"` // that is being restored; 0 for a seek
+	saved.Group
+}
+
+// NoteSeek postpones the expiry of the Kafka group with this name, if there is one.
+func (en *Engine) NoteSeek(ctx context.Context, name string) error {
+	if en.Catalog.State().KafkaGroups[name] == nil {
+		return nil
+	}
+	return en.tellCoordinator(ctx, groupNews{Name: name})
+}
+
+// withGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
+func (en *Engine) withGroup(st *cluster.Stream, name string, data []byte) ([]byte, error) {
+	stored := en.Catalog.State().KafkaGroups[name]
+	if stored == nil {
+		return data, nil
+	}
+	one, err := saved.Decode(data)
+	if err != nil || !one.Committed {
+		return data, err
+	}
+	r, err := decodeGroup(stored)
+	one.Group = saved.Group{Owner: r.Streams[st.ID], ID: r.ID}
+	return one.Encode(), err
+}
+
+// restoreGroup is the reverse of withGroup. Anybody can write a backup, so only an administrator can restore an owner
+// that may not read the stream.
+func (c *Caller) restoreGroup(ctx context.Context, st *cluster.Stream, one *saved.Consumer) error {
+	news := groupNews{one.Name, st.ID, one.Group}
+	if !c.Could(auth.ChangeAccess, "") && c.engine.lacks(auth.Identity{Name: news.Owner}, st.Name) {
+		news.Owner = ""
+	}
+	if news.ID != nil && importnames.GroupName(string(*news.ID)) != one.Name {
+		news.ID = nil
+	}
+	if news.Group == (saved.Group{}) {
+		return nil
+	}
+	return c.engine.tellCoordinator(ctx, news)
+}
+
+// tellCoordinator returns when the catalog has the news, if it stores Kafka groups.
+func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
+	if !en.Config().KafkaEnabled || en.Catalog.State().AllRead(cluster.FormatKafka) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	return atleader.Retry(ctx, func() (bool, error) {
+		err := en.peers.Ask(ctx, en.Catalog.Group().Leader(), peer.AskGroupNews, news, nil)
+		if err != nil {
+			return true, &raft.NotLeaderError{Group: cluster.CatalogGroup}
+		}
+		return false, nil
+	})
+}
+
+// answerNews answers peer.AskGroupNews.
+func (en *Engine) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
+	if !en.Config().KafkaEnabled {
+		return none, nil
+	}
+	return none, en.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
+		if en.noteUse(t, news.Name); news.Stream != 0 {
+			id := news.Name
+			if news.ID != nil {
+				id = string(*news.ID)
+			}
+			t.noteStream(news.Name, news.Stream, news.Owner)
+			t.noteClient(news.Name, id)
+			t.records[news.Name].pinned = now.Add(replica.ConfirmTime) // a sweep that has begun earlier may lack the offsets
+		}
+		return nil
+	})
+}
