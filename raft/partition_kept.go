@@ -66,6 +66,9 @@ var thinPool = sync.Pool{New: func() any { return new(thinBuffers) }}
 type Thinning struct {
 	// Keep reports whether a record stays. The record is valid only until Keep returns. Required.
 	Keep func(storage.Offset, *wire.Record) bool
+	// Strip reports whether a tombstone replaces the record that Keep has just accepted. That record must have a TTL and a
+	// value of over 3 bytes, so that the tombstone fits. Its batch is never stuck. Default: none is replaced.
+	Strip func(storage.Offset) bool
 	// Stuck is called if a batch stays whole although Keep refused some of its records: without them, a compressed batch would get larger.
 	// from is the batch's first offset. Default: none.
 	Stuck func(from storage.Offset)
@@ -104,8 +107,13 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 		if err != nil {
 			return malformed("entry", "batch at offset %d: %v", offset, err)
 		}
-		before := len(out)
-		out, err = wire.AppendFiltered(out, &b, raw, func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) })
+		before, all := len(out), t.All
+		keep := func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) }
+		out, err = wire.AppendStripping(out, &b, raw, keep, func(r *wire.Record) bool {
+			strip := t.Strip != nil && t.Strip(offset+storage.Offset(r.OffsetDelta))
+			all = all || strip
+			return strip
+		})
 		switch {
 		case err != nil:
 			return malformed("entry", "batch at offset %d: %v", offset, err)
@@ -115,7 +123,7 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			}
 			out, batches, records, base = newPart(out), 0, 0, offset+storage.Offset(b.Span)
 		default:
-			if kept := binary.LittleEndian.Uint16(out[before+batchCount:]); kept < uint16(b.Count) && len(out)-before >= len(b.Bytes) && !t.All {
+			if kept := binary.LittleEndian.Uint16(out[before+batchCount:]); kept < uint16(b.Count) && len(out)-before >= len(b.Bytes) && !all {
 				out = append(out[:before], b.Bytes...)
 				if t.Stuck != nil {
 					t.Stuck(offset)

@@ -8,7 +8,7 @@ import "encoding/binary"
 //
 // keep always gets the same *Record, which is overwritten each time. That is the only allocation.
 func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) ([]byte, error) {
-	return AppendDeleting(dst, h, raw, keep, 0, 0)
+	return AppendStripping(dst, h, raw, keep, nil)
 }
 
 // AppendDeleting does what AppendFiltered does, but replaces each record that keep accepts and that has expired by its Deletion. stored and now
@@ -17,6 +17,11 @@ func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) (
 // A deletion is up to 3 bytes longer than a record with almost no value. If tens of thousands of those would make the batch larger than
 // MaxFilteredBatch, the last ones are left out.
 func AppendDeleting(dst []byte, h *Batch, raw []byte, keep func(*Record) bool, stored, now int64) ([]byte, error) {
+	return AppendStripping(dst, h, raw, keep, func(r *Record) bool { return now != 0 && r.Expired(stored, now) })
+}
+
+// AppendStripping does what AppendDeleting does, but strip says which records have expired. If it is nil, none has.
+func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record) bool) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)
 	dst = append(dst, h.Subject...)
@@ -37,7 +42,7 @@ func AppendDeleting(dst []byte, h *Batch, raw []byte, keep func(*Record) bool, s
 			continue
 		}
 		record := before[:len(before)-len(it.rest)]
-		if now != 0 && rec.Expired(stored, now) {
+		if strip != nil && strip(&rec) {
 			with := rec.appendDeletion(dst, h)
 			longer := len(with) - len(dst) - len(record)
 			if !h.Filtered() {
