@@ -56,6 +56,9 @@ func marked(r *wire.Record) bool {
 // place is the offset of a record, and whether the record deletes its key.
 type place uint64
 
+// unstripped marks the place of an expired value whose payload is still on disk. Hints never have this bit.
+const unstripped place = 1 << 63
+
 func placeOf(o storage.Offset, deletion bool) place {
 	if deletion {
 		return place(o)<<1 | 1
@@ -63,7 +66,7 @@ func placeOf(o storage.Offset, deletion bool) place {
 	return place(o) << 1
 }
 
-func (p place) offset() storage.Offset { return storage.Offset(p >> 1) }
+func (p place) offset() storage.Offset { return storage.Offset(p &^ unstripped >> 1) }
 func (p place) deletion() bool         { return p&1 != 0 }
 
 // directory has the newest records of each key. It is safe for concurrent use.
@@ -253,11 +256,14 @@ func (d *directory) forget(key digest, deletion storage.Offset) {
 }
 
 // expire notes that the record of a key at an offset counts as a deletion from now on, if it is the newest one.
-func (d *directory) expire(key digest, o storage.Offset) {
+func (d *directory) expire(key digest, o storage.Offset, payload bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p, ok := d.newest[key]; ok && p.offset() == o {
-		d.newest[key] = placeOf(o, true)
+		if p = placeOf(o, true); payload {
+			p |= unstripped
+		}
+		d.newest[key] = p
 	}
 }
 

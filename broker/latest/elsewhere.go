@@ -1,9 +1,11 @@
 package latest
 
 import (
+	"math"
 	"slices"
 	"sort"
 
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -13,10 +15,14 @@ type held struct {
 	passes int // since the keys were asked for
 }
 
+// HoldNone is the result of Config.HoldFrom that holds no tombstone.
+const HoldNone storage.Offset = math.MaxUint64
+
 // heldPasses is after how many passes the Keeper asks about held tombstones again.
 const heldPasses = 100
 
-// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others.
+// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others. It returns a
+// *storage.CorruptError if corrupt records may have a value of one of the others.
 func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	dir, err := k.advance()
 	if err != nil {
@@ -25,6 +31,8 @@ func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	for _, d := range digests {
 		if all := dir.get(digestFrom(d)); len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart() {
 			with = append(with, d)
+		} else if damage := k.hiding(dir, oldestOf(all, 1)); damage != nil {
+			return nil, nil, damage
 		} else {
 			without = append(without, d)
 		}
@@ -58,6 +66,11 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offse
 			return
 		}
 	}
+	keepTombstones(parts)
+}
+
+// keepTombstones counts all tombstones as live records.
+func keepTombstones(parts []part) {
 	for i, p := range parts {
 		parts[i].live, parts[i].expired = p.live+p.expired, 0
 	}
@@ -75,7 +88,10 @@ func (k *Keeper) dropsTombstones(parts []part) bool {
 	return false
 }
 
-// count moves the held tombstones from expired to live.
+// strippable reports whether a tombstone can replace an expired record; see raft.Thinning.Strip.
+func strippable(r *wire.Record) bool { return len(r.Key) > 0 && len(r.Value) > 3 }
+
+// count moves the held tombstones from expired to live. It chooses the segments in which one is still an expired value.
 func (h *held) count(dir *directory, parts []part, over storage.Offset) {
 	for key := range h.keys {
 		all := dir.get(key)
@@ -86,6 +102,7 @@ func (h *held) count(dir *directory, parts []part, over storage.Offset) {
 		if i < len(parts) && parts[i].expired > 0 {
 			parts[i].expired--
 			parts[i].live++
+			parts[i].chosen = parts[i].chosen || all[0]&unstripped != 0 && !parts[i].damaged
 		}
 	}
 }

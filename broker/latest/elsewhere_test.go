@@ -1,3 +1,5 @@
+//go:build !race
+
 package latest
 
 import (
@@ -6,6 +8,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
 )
 
 func TestTombstoneStaysWhileItHidesAValueElsewhere(t *testing.T) {
@@ -38,4 +44,47 @@ func TestTombstoneStaysWhileItHidesAValueElsewhere(t *testing.T) {
 	other.put(false, "key-7", "")
 	w.keeper.held.passes = heldPasses
 	keeps(1)
+}
+
+func TestCorruptRecordsMayHaveAValue(t *testing.T) {
+	w := newWorld(t, Config{})
+	w.put(false, "k", "corrupt")
+	w.settleAll()
+	w.corrupt("corrupt")
+	key := digestOf([]byte("k"), nil)
+	if _, _, err := w.keeper.Valued([][]byte{key[:]}); !errors.Is(err, storage.ErrCorrupt) {
+		t.Fatal(err)
+	}
+	w.put(false, "k", "")
+	_, _, err := w.keeper.Valued([][]byte{key[:]})
+	w.must(err)
+}
+
+func TestHeldExpiredValueLosesItsPayload(t *testing.T) {
+	w := newWorld(t, Config{Grace: time.Hour, Elsewhere: func(all func() [][]byte) ([][]byte, error) { return all(), nil }})
+	r := wire.Record{Key: []byte("k"), Value: []byte("secret")}
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	w.must(b.Append("kv", r.Key, r.Value, []wire.Header{{Name: []byte(wire.TTLHeader), Value: []byte("1")}}, 1))
+	w.must(w.part.Publish(&raft.Pending{Producer: 7, Count: 1}, b.Finish(0, false)))
+	w.must(<-w.done)
+	w.next++
+	w.put(false, "a", "", "b", "", "c", "", "d", "")
+	w.settleAll()
+	w.passLeaves("k", 0)
+	w.keeper.Expire(&r, 0)
+	w.now = w.now.Add(2 * time.Hour)
+	w.put(false, "later", "1")
+	w.passLeaves("k", 0)
+	w.keeper.held.passes = heldPasses
+	if done, err := w.keeper.Pass(); err != nil || done.Segments > 0 {
+		t.Fatalf("another pass: %+v, %v", done, err)
+	}
+	w.close()
+	w.open()
+	runs, err := w.keeper.Get(r.Key, "", 1)
+	w.must(err)
+	if newest, _, _ := w.keeper.Newest(r.Key, nil); !newest.Deleted || w.values(runs)[0] != "" {
+		t.Fatalf("%+v, %q", newest, w.values(runs))
+	}
 }

@@ -1,6 +1,7 @@
 package latest
 
 import (
+	"errors"
 	"math"
 	"slices"
 
@@ -28,10 +29,10 @@ func pastLag(parts []part) int {
 }
 
 // lagging returns the replaced records that stay. erase is nil, or has chosen its segments.
-func (k *Keeper) lagging(parts []part, erase *Erasing) lagging {
+func (k *Keeper) lagging(parts []part, erase *Erasing) (lagging, error) {
 	past := pastLag(parts)
 	if past == len(parts) {
-		return noLag
+		return noLag, nil
 	}
 	lag := lagging{from: parts[past].Base, erased: make(map[digest]storage.Offset)}
 	note := func(o storage.Offset, r *wire.Record) {
@@ -43,9 +44,12 @@ func (k *Keeper) lagging(parts []part, erase *Erasing) lagging {
 		if !p.erases {
 			continue
 		}
-		if k.part.Log().Look(p.ID, func(e storage.Entry) error { return raft.Records(e, note) }) != nil {
-			return noLag // the erased keys are not known, and the lag must not delay an erasure
+		err := k.part.Log().Look(p.ID, func(e storage.Entry) error { return raft.Records(e, note) })
+		if damage, is := errors.AsType[*storage.CorruptError](err); is && erase.Lost != nil && erase.Lost(damage) {
+			lag.from = min(p.End, erase.Below) // any key may have an erased record here
+		} else if err != nil { // the erasure cannot rewrite this segment either
+			return lag, err
 		}
 	}
-	return lag
+	return lag, nil
 }

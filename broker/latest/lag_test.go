@@ -3,7 +3,12 @@
 package latest
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -80,4 +85,50 @@ func TestLongerGraceKeepsTombstones(t *testing.T) {
 	w.now = w.now.Add(20 * time.Minute)
 	w.put(false, "later", "2")
 	w.passLeaves("a")
+}
+
+// corrupt changes a byte of a value in the first segment, and restarts the partition.
+func (w *world) corrupt(value string) {
+	name := filepath.Join(w.dir, "log", fmt.Sprintf("%020d.seg", w.log.Settled()[0].ID))
+	w.close()
+	b, err := os.ReadFile(name)
+	w.must(err)
+	b[bytes.Index(b, []byte(value))] ^= 1
+	w.must(os.WriteFile(name, b, 0o600))
+	w.open()
+}
+
+func TestRepairKeepsTheLagOfOtherKeys(t *testing.T) {
+	w := newWorld(t, Config{Young: func(storage.Offset, int64) bool { return true },
+		Fetch: func(_, _ storage.Offset) ([]storage.Entry, error) { return nil, nil }})
+	w.put(false, "erased", "1", "kept", "1", "kept", "2")
+	w.put(false, "erased", "corrupt")
+	w.settleAll()
+	w.must(w.keeper.Erase(Erasing{Below: 1, // only an erasure rewrites a young segment
+		Has:   func(storage.SettledSegment) (bool, error) { return true, nil },
+		Match: func(storage.Offset, *wire.Record) bool { return false }}))
+	w.corrupt("corrupt")
+	_, _, err := w.keeper.Repair(3, math.MaxUint64)
+	w.must(err)
+	w.passLeaves("erased")
+	w.passLeaves("kept", 1, 2)
+}
+
+func TestErasureOfLostRecordsKeepsTheLagOfLaterOnes(t *testing.T) {
+	w := newWorld(t, Config{Young: func(storage.Offset, int64) bool { return true }})
+	w.put(false, "erased", "corrupt")
+	w.put(false, "kept", "replaced value", "kept", "2")
+	w.settleAll()
+	w.corrupt("corrupt")
+	erase := Erasing{Below: 1,
+		Has:   func(storage.SettledSegment) (bool, error) { return true, nil },
+		Match: func(o storage.Offset, _ *wire.Record) bool { return o == 0 }}
+	if err := w.keeper.Erase(erase); !errors.Is(err, storage.ErrCorrupt) {
+		t.Fatal(err)
+	}
+	erase.Lost = func(*storage.CorruptError) bool { return true }
+	w.must(w.keeper.Erase(erase))
+	if run, err := w.keeper.fetch([]byte("kept"), "", 1); run == nil {
+		t.Fatal("the replaced record is gone", err)
+	}
 }

@@ -79,19 +79,21 @@ func (k *Keeper) Pass() (Result, error) {
 
 // pass rewrites segments. If erase is not nil, it removes all records that erase names, and all that need not stay before them.
 func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
+	hold := HoldNone
+	if erase == nil {
+		hold = k.cfg.HoldFrom()
+	}
 	dir, err := k.advance()
 	if err != nil {
 		return done, err
 	}
 	dir.trim(k.part.LogStart())
-	parts, over, err := k.parts(dir)
+	parts, over, err := k.parts(dir, hold)
 	if err != nil {
 		return done, err
 	}
 	if k.part.KeepsTombstones() {
-		for i, p := range parts {
-			parts[i].live, parts[i].expired = p.live+p.expired, 0
-		}
+		keepTombstones(parts)
 	}
 	if erase == nil {
 		k.holdTombstones(dir, parts[:pastLag(parts)], over)
@@ -100,7 +102,10 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err := erase.choose(parts); err != nil {
 		return done, err
 	}
-	lag := k.lagging(parts, erase)
+	lag, err := k.lagging(parts, erase)
+	if err != nil {
+		return done, err
+	}
 	if erase == nil { // merging an old segment with a young one would make it young again
 		parts = parts[:pastLag(parts)]
 	}
@@ -146,8 +151,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 }
 
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
-// record within the grace time.
-func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
+// record within the grace time, and none from the offset hold on.
+func (k *Keeper) parts(dir *directory, hold storage.Offset) (parts []part, over storage.Offset, err error) {
 	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
@@ -159,7 +164,8 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 		}
 		young := n.records > 0 && k.cfg.Young(s.End-1, s.LastRecord)
 		parts = append(parts, part{SettledSegment: s, young: young, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
-		if (len(parts) == 1 || over == s.Base) && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
+		if (len(parts) == 1 || over == s.Base) && s.End <= hold && !young && !k.cfg.ClockDoubt() &&
+			k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			over = s.End
 		}
 	}
@@ -278,6 +284,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 		gone     []deletion
 		refused  []deletion // records of the last batches that need not stay
 		erased   []deletion
+		stripped []deletion // expired values that become tombstones
 		after    part
 	)
 	for _, p := range old {
@@ -297,6 +304,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			defer end()
 		}
 	}
+	strip := func(o storage.Offset) bool { return len(stripped) > 0 && stripped[len(stripped)-1].at == o }
 	keep := func(o storage.Offset, r *wire.Record) bool {
 		key := digestOf(KeyOf(r))
 		if erase != nil && erase.Match(o, r) {
@@ -322,10 +330,13 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 				return false
 			}
 			after.expired++
+			if k.held.keys[key] && strippable(r) {
+				stripped = append(stripped, deletion{key, o})
+			}
 		default:
 			after.live++
 		}
-		noted.add(key, placeOf(o, Deletes(r)))
+		noted.add(key, placeOf(o, Deletes(r) || strip(o)))
 		return true
 	}
 	isStuck := func(from storage.Offset) {
@@ -340,19 +351,26 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			gone = gone[:n-1]
 		}
 	}
-	how := raft.Thinning{Keep: keep, Stuck: isStuck, All: erase != nil || lost != nil}
+	how := raft.Thinning{Keep: keep, Strip: strip, Stuck: isStuck, All: erase != nil || lost != nil}
 	if lost != nil {
+		again := false
 		mayGo := func(key digest, p place) bool {
 			switch s := dir.standing(key, p.offset(), over); {
 			case s == goes, p.offset() < k.part.LogStart():
 				return true
 			case s == stays:
+				if p.offset() > max(lag.from, lag.erased[key]) {
+					lag.erased[key], again = p.offset(), true
+				}
 				return lost.mayBeErased(p.offset()) && !p.deletion()
 			}
 			return before != nil && !before[key]
 		}
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
-			return lost.fetch(damage, add, mayGo)
+			if err := lost.fetch(damage, add, mayGo); err != nil || !again {
+				return err
+			}
+			return errErasedElsewhere
 		}
 	}
 	allKeys := true // hints that lack the keys of lost records would bring their older values back
@@ -372,6 +390,10 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	}
 	for _, d := range gone {
 		dir.forget(d.key, d.at)
+	}
+	for _, d := range stripped {
+		dir.expire(d.key, d.at, false)
+		k.cfg.Cache.remove(cached{k, d.at})
 	}
 	for _, d := range erased {
 		dir.remove(d.key, d.at)

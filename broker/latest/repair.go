@@ -17,6 +17,10 @@ import (
 // ErrNoHints means that nobody knows what was in a damaged segment.
 var ErrNoHints = errors.New("latest: the segment has no hints")
 
+// errErasedElsewhere restarts a repair that has added keys to lagging.erased, because the other replica lacks their
+// records. The repair may have kept older records of these keys already.
+var errErasedElsewhere = errors.New("latest: the other replica has erased a record within the compaction lag")
+
 // Repair repairs the segment that holds the record at an offset, if a Pass has written it. It returns the offsets of the segment. The other
 // replica may have removed any record below erased, because it was erased or has expired.
 //
@@ -29,7 +33,7 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 	if err != nil {
 		return 0, 0, err
 	}
-	parts, over, err := k.parts(dir)
+	parts, over, err := k.parts(dir, HoldNone)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -40,10 +44,12 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 		if k.cfg.Fetch == nil {
 			break
 		}
-		lost := &lostRecords{keeper: k, segment: p.SettledSegment, erased: erased}
-		lag := k.lagging(parts, nil)
-		lag.from = max(lag.from, erased) // a replaced record must not take the place of an erased one
-		if _, err := k.rewrite(dir, parts[i:i+1], over, lag, keysBefore(parts[:i]), nil, lost); errors.Is(err, storage.ErrNotFound) {
+		lag, err := k.lagging(parts, nil)
+		for again := err == nil; again; again = errors.Is(err, errErasedElsewhere) {
+			lost := &lostRecords{keeper: k, segment: p.SettledSegment, erased: erased}
+			_, err = k.rewrite(dir, parts[i:i+1], over, lag, keysBefore(parts[:i]), nil, lost)
+		}
+		if errors.Is(err, storage.ErrNotFound) {
 			return 0, 0, fmt.Errorf("latest: retention has changed the segments: %v", err) // not ErrNotFound: the next attempt may succeed
 		} else if err != nil {
 			return 0, 0, err
