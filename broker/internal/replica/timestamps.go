@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/timeindex"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -49,12 +50,12 @@ func (rs *Replicas) IndexTimestamps() {
 }
 
 // IndexTimestamps indexes the records on this disk, and saves the index. It ends after indexInterval, so that a long log
-// does not hold up the others.
+// does not hold up the others. It skips topics with LogAppendTime; if that setting changes, seeks index what they need.
 func (p *Partition) IndexTimestamps() (err error) {
 	rs, t := p.replicas, &p.Times
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if written := p.Written.Load(); written >= t.due {
+	if written := p.Written.Load(); written >= t.due && !kafkatopic.UsesLogAppendTime(p.Stream().Notes) {
 		ctx, cancel := context.WithTimeout(rs.Ctx, indexInterval)
 		defer cancel()
 		high := p.High()

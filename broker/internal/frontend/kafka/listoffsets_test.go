@@ -181,3 +181,19 @@ func TestSeekStopsAtSkippedOffsets(t *testing.T) {
 	wantCode(t, dialRaw(t, n).offsetAt("orders", 2000).ErrorCode, nil, kerr.KafkaStorageError, "")
 	stopsAtLoss(t, n)
 }
+
+func TestLogAppendTimeNeedsNoIndex(t *testing.T) {
+	const note = "kafka.message.timestamp.type"
+	n := loneNode(t)
+	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", Notes: cluster.Notes{note: "LogAppendTime"}})
+	c, p := dialRaw(t, n), nodetest.ReplicaOn(t, n, st)
+	c.stores("orders", batchOf(keyed("k", "v")), 0)
+	if awaitIndex(t, n, st, 1); p.Times.Scanned.Load() > 0 {
+		t.Fatal("the node has indexed the topic")
+	}
+	if _, err := n.Engine.Note(t.Context(), "orders", cluster.Notes{note: "CreateTime"}); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Eventually(t, "the setting holds", func() bool { return p.Stream().Notes[note] == "CreateTime" })
+	timeline{1000}.check(t, n, st)
+}
