@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -16,9 +17,12 @@ import (
 // stored last counts. The note is never removed.
 const ScatteredNote = "keys.scattered"
 
+// Scattered reports whether a stream has ScatteredNote.
+func Scattered(st *cluster.Stream) bool { return st.Notes[ScatteredNote] != "" }
+
 // MayScatter reports whether a stream is a KV bucket with several partitions that lacks ScatteredNote.
 func MayScatter(st *cluster.Stream) bool {
-	return st.KeepLatest > 0 && len(st.Partitions) > 1 && st.Notes[ScatteredNote] == "" && st.MayHave(st.Name)
+	return st.KeepLatest > 0 && len(st.Partitions) > 1 && !Scattered(st) && st.MayHave(st.Name)
 }
 
 // Stray reports whether a native client would look for the key of a record in another partition.
@@ -27,7 +31,7 @@ func Stray(st *cluster.Stream, partition uint32, r *wire.Record) bool {
 }
 
 // Scattered reports whether the stream has ScatteredNote.
-func (p *Partition) Scattered() bool { return p.Stream().Notes[ScatteredNote] != "" }
+func (p *Partition) Scattered() bool { return Scattered(p.Stream()) }
 
 // hidesExpiredAt is latest.Config.Now. If keys are scattered, an expired value has to hide older ones in other
 // partitions. So the Keeper returns it, and the view makes it a tombstone.
@@ -49,8 +53,8 @@ func (p *Partition) pastMaxAge(run *wire.Run) bool {
 	return now-p.StoredBy(run.Base, int64(run.Time), now) > st.Retention.MaxAge.Milliseconds()
 }
 
-// expireValue replaces the value in a run of one record with a tombstone. So conditional writes of the key still meet in
-// this partition.
+// expireValue replaces the value in a run of one record with a tombstone. Clients then send all conditional writes of
+// the key to this partition, so only one of them succeeds.
 func expireValue(run *wire.Run) error {
 	r := FirstRecord(run.Batches)
 	if r == nil || len(r.Key) == 0 || latest.Deletes(r) {
@@ -74,8 +78,8 @@ type valuesRequest struct {
 
 // valuesAnswer is about the partitions that a node leads.
 type valuesAnswer struct {
-	Led   []uint32 `json:"led"`
-	Found [][]byte `json:"found"`
+	Led   map[uint32]logEnd `json:"led"`
+	Found [][]byte          `json:"found"`
 }
 
 // valuesAtOnce is how many digests one request has.
@@ -83,28 +87,37 @@ const valuesAtOnce = 4096
 
 // valuesElsewhere is latest.Config.Elsewhere.
 func (p *Partition) valuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
-	if !p.Scattered() {
+	if st := p.Stream(); !Scattered(st) && !copiesKeys(st) { // the note of a copy may not have reached this node yet
 		return nil, nil
 	}
-	rs, st := p.replicas, p.Stream()
 	for some := range slices.Chunk(digests(), valuesAtOnce) {
-		ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
-		request, answered := valuesRequest{st.ID, p.Number, some}, map[uint32]bool{p.Number: true}
-		for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
-			found = append(found, r.Reply.Found...)
-			for _, number := range r.Reply.Led {
-				answered[number] = true
-			}
+		a, err := p.askOthers(some)
+		if err != nil {
+			return nil, err
 		}
-		cancel()
-		if missing := len(st.Partitions) - len(answered); missing > 0 {
-			return nil, fmt.Errorf("the leaders of %d partitions do not answer", missing)
-		}
+		found = append(found, a.Found...)
 	}
 	return found, nil
 }
 
+// askOthers joins the answers of the leaders of all other partitions.
+func (p *Partition) askOthers(digests [][]byte) (valuesAnswer, error) {
+	rs, st := p.replicas, p.Stream()
+	ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
+	defer cancel()
+	request, all := valuesRequest{st.ID, p.Number, digests}, valuesAnswer{Led: make(map[uint32]logEnd)}
+	for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
+		all.Found = append(all.Found, r.Reply.Found...)
+		maps.Copy(all.Led, r.Reply.Led)
+	}
+	if missing := len(st.Partitions) - 1 - len(all.Led); missing > 0 {
+		return all, fmt.Errorf("the leaders of %d partitions do not answer", missing)
+	}
+	return all, nil
+}
+
 func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAnswer, err error) {
+	a.Led = make(map[uint32]logEnd)
 	for key, p := range rs.Partitions.All() {
 		if key.Stream != r.Stream || p.Number == r.Except || p.Latest == nil || !p.Leads() {
 			continue
@@ -113,7 +126,7 @@ func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAn
 		if found, r.Digests, err = p.Latest.Valued(r.Digests); err != nil {
 			return a, err
 		}
-		a.Led, a.Found = append(a.Led, p.Number), append(a.Found, found...)
+		a.Led[p.Number], a.Found = p.logEnd(), append(a.Found, found...)
 	}
 	return a, nil
 }

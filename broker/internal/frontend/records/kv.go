@@ -119,5 +119,5 @@ func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to
 // Scattered reports whether a bucket may have a key in several partitions.
 func (s *Service) Scattered(bucket string) bool {
 	st := s.node.State().Stream(bucket)
-	return st != nil && st.Notes[replica.ScatteredNote] != ""
+	return st != nil && replica.Scattered(st)
 }
