@@ -47,7 +47,7 @@ type KVEntry struct {
 	Time     time.Time
 	Deleted  bool // the key was deleted, and has no value
 
-	Partition uint32 // that has the record
+	Partition uint32 // the partition that stores this entry
 }
 
 // KV returns the key-value store in the stream with this name. It asks no node. Create the stream with CreateStream and KeepLatest, which
@@ -102,6 +102,11 @@ func (kv *KV) Put(ctx context.Context, key string, value []byte, options ...PutO
 
 // Delete deletes the value of a key. It is no error if there is none. The stream forgets the key after a day.
 func (kv *KV) Delete(ctx context.Context, key string) error {
+	if st := kv.checked.Load(); st != nil && !st.scattered.Load() && len(*st.producers.Load()) > 1 {
+		if err := kv.probe(ctx, key); err != nil { // a Kafka client may have written since
+			return err
+		}
+	}
 	_, err := kv.publish(ctx, Message{Subject: kv.name, Key: []byte(key), Headers: []Header{{Name: deletedHeader}}})
 	return err
 }
@@ -146,7 +151,8 @@ func (kv *KV) Update(ctx context.Context, key string, value []byte, revision uin
 	})
 }
 
-// putIf stores a value if the newest record of its key is as given says. may returns nil for the same records.
+// putIf stores a value if the newest record of its key meets a condition. The node checks it in the form of given.
+// The client checks it with may, which returns the error for the caller.
 func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest *KVEntry) error) (revision uint64, err error) {
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
@@ -305,6 +311,11 @@ func (kv *KV) check(ctx context.Context, key string) error {
 			return err
 		}
 	}
+	return kv.probe(ctx, key)
+}
+
+// probe reads a key, to learn whether the stream is a bucket and whether its keys are scattered.
+func (kv *KV) probe(ctx context.Context, key string) error {
 	_, _, err := kv.last(ctx, key, 1)
 	if errors.Is(err, ErrDataLoss) { // it is a bucket, and a put makes the key usable again
 		return nil
@@ -363,7 +374,7 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 //
 // An empty slice of keys is the same as none, and matches all keys. For a list that may be empty, use WatchKeys.
 //
-// If a value expires, Watch yields a deletion with the revision of that value, a moment later.
+// If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later.
 //
 // The errors are those of Subscription.All. If one comes before the present values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {

@@ -92,7 +92,8 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 	asking, cancel := context.WithTimeout(ctx, expiryPatience)
 	defer cancel()
 	newest, _, err := kv.newest(asking, e.deletion.Key)
-	if newest != nil && newest.Deleted && newest.Revision == e.deletion.Revision { // as a node tells it if keys are scattered
+	// If keys are scattered, the node returns an expired value as a tombstone with the same revision.
+	if newest != nil && newest.Deleted && newest.Revision == e.deletion.Revision {
 		return e.deletion, true
 	}
 	if err == nil && newest != nil && newest.Revision == e.deletion.Revision { // the clock of this machine is ahead

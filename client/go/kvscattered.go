@@ -185,16 +185,7 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 // dropPastMaxAge removes the values of a scattered bucket that are older than its MaxAge. Retention may have deleted their
 // tombstones in other partitions. The nodes decide that, by their clocks.
 func (kv *KV) dropPastMaxAge(ctx context.Context, st *stream, present map[string]KVEntry) error {
-	if st.maxAge.Load() == 0 || len(*st.producers.Load()) == 1 {
-		return nil
-	}
-	for key := range present { // the answer for any key says whether the bucket is scattered
-		if _, _, err := kv.last(ctx, key, 1); err != nil && !errors.Is(err, ErrDataLoss) {
-			return err
-		}
-		break
-	}
-	if !st.scattered.Load() {
+	if st.maxAge.Load() == 0 || !st.scattered.Load() { // CatchUp has just refreshed both
 		return nil
 	}
 	keys, err := kv.Keys(ctx)

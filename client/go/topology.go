@@ -108,6 +108,9 @@ func (t *topology) learn(top *wire.Topology) {
 			t.names[info.Name] = st
 		}
 		st.filters = withFilters(st.filters, info.Subjects)
+		if info.Bits&wire.StreamScattered != 0 {
+			st.scattered.Store(true)
+		}
 		st.maxAge.Store(int64(info.Retention.MaxAge))
 		st.created.Store(max(st.created.Load(), int64(info.Created)))
 		st.learn(t.c, info)

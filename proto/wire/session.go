@@ -59,7 +59,8 @@ const (
 	FeatureLinks Features = 65536
 	// FeatureZones adds the zone of each node to TOPOLOGY, in version 3 of its body. It needs FeatureSkipped.
 	FeatureZones Features = 131072
-	// FeatureScattered tells a client if the keys of a stream may be in any partition: NextScattered and Conditions.OnlyHere.
+	// FeatureScattered tells a client if the keys of a stream may be in any partition: StreamScattered,
+	// NextScattered and Conditions.OnlyHere.
 	FeatureScattered Features = 262144
 )
 

@@ -121,6 +121,9 @@ type StreamBits uint8
 // StreamDeleted marks a stream that is deleted but not yet purged.
 const StreamDeleted StreamBits = 1
 
+// StreamScattered marks a stream whose keys may be in any partition. It needs version 3 and FeatureScattered.
+const StreamScattered StreamBits = 2
+
 // Retention limits how much a partition keeps. 0 means no limit.
 type Retention struct {
 	MaxAge     time.Duration // whole ms
@@ -314,7 +317,7 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 	s.Replicas = d.u8("replicas")
 	s.Retention = d.retention()
 	s.Subjects = d.subjects()
-	if s.Bits&^StreamDeleted != 0 {
+	if other := s.Bits &^ StreamDeleted; other != 0 && (other != StreamScattered || version < 3) {
 		d.fail("undefined stream bits %#x", uint8(s.Bits))
 	}
 	n := d.count("partitions", 5)

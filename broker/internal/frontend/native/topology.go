@@ -71,7 +71,7 @@ func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster
 
 // appendTopology appends TOPOLOGY frames with the streams for this client. looked is passed to describe. It may be called off the loop.
 func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
-	return s.server.appendTopology(b, s.side, s.topologyVersion(), corr, state, streams, looked)
+	return s.server.appendTopology(b, s.side, s.topologyVersion(), s.features, corr, state, streams, looked)
 }
 
 const newestTopology = 3
@@ -89,10 +89,15 @@ func (s *session) topologyVersion() uint8 {
 	return newestTopology
 }
 
-func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
+func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, features wire.Features, corr uint32,
+	state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
 	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
-		t.Streams = append(t.Streams, srv.replicas.Describe(st, looked))
+		info := srv.replicas.Describe(st, looked)
+		if version > 2 && features&wire.FeatureScattered != 0 && replica.Scattered(st) {
+			info.Bits |= wire.StreamScattered
+		}
+		t.Streams = append(t.Streams, info)
 	}
 	for i, n := range t.Nodes {
 		if m := state.Nodes[n.ID]; m != nil {
