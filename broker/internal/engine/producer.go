@@ -26,6 +26,8 @@ type Producer struct {
 	gate   gate
 	client string // empty for anonymous clients and the node itself
 
+	scattered bool // Scatter has succeeded
+
 	window   time.Duration // the duplicate_window of windowOf
 	windowOf *cluster.Stream
 }

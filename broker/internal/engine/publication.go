@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -36,6 +37,9 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 			pub.Keys = &raft.Keys{Records: slices.Clone(pub.Keys.Records)}
 		}
 		pub.Owner, all[i] = pub, pub
+	}
+	if p.Kafka && !p.scattered && replica.MayScatter(p.part.Stream()) {
+		return nil, ErrNotScattered
 	}
 	defer Flush(p.part)
 	for i, pub := range all {

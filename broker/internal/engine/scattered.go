@@ -2,20 +2,22 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 )
 
-// ChoosesPartitions prepares a stream for a client that may put a key in any partition; see replica.ScatteredNote. The
-// first call for a KV bucket waits for the catalog.
-func (c *Caller) ChoosesPartitions(ctx context.Context, st *cluster.Stream) error {
-	if !replica.MayScatter(st) || st.Sealed || !c.Could(auth.Publish, "", st.Name) { // the gate then refuses all keys
-		return nil
-	}
-	return c.engine.scatter(ctx, st)
+// ErrNotScattered is the error of Publish for valid batches of a Kafka client, if their bucket lacks
+// replica.ScatteredNote. Nothing is stored. The caller calls Scatter, and publishes them again.
+var ErrNotScattered = errors.New("the bucket is not prepared for the keys of Kafka clients")
+
+// Scatter gives replica.ScatteredNote to the producer's stream. It waits for the catalog.
+func (p *Producer) Scatter(ctx context.Context) error {
+	err := p.engine.scatter(ctx, p.part.Stream())
+	p.scattered = err == nil
+	return err
 }
 
 func (en *Engine) scatter(ctx context.Context, st *cluster.Stream) error {

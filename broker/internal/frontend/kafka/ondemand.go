@@ -14,7 +14,7 @@ import (
 func (d *Door) createsOnDemand() bool { return d.Config().Dev || d.Config().KafkaAutoCreate }
 
 // createOnDemand creates a topic that a client expects the broker to create. If that is off, it tells the operator and
-// returns the error missing.
+// returns missing, the caller's error for an unknown topic.
 func (f *finder) createOnDemand(topic string, missing error) (*cluster.Stream, error) {
 	if !f.door.createsOnDemand() {
 		f.reportMissing(topic)

@@ -179,12 +179,15 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 	if err != nil {
 		return err
 	}
-	if err := p.caller.ChoosesPartitions(p.ctx, st); err != nil {
-		return err
-	}
 	s.producer.Kafka = true
 	now := p.door.Config().Clock().UnixMilli()
 	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
+		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
+			if err := s.producer.Scatter(p.ctx); err != nil {
+				return err
+			}
+			continue
+		}
 		wait := engine.Congested(err)
 		if wait == 0 {
 			return p.explain(err, s.producer, st)
