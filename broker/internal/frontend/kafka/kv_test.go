@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -242,5 +243,103 @@ func TestConsoleListsOnlyTheNewestRecord(t *testing.T) {
 	b.must(json.Unmarshal([]byte(nodetest.Browse(t, b.n).Call("ListKeys", `{"store": "users"}`, http.StatusOK)), &got))
 	if len(got.Hits) != 1 || string(got.Hits[0].Record.Value) != "new" {
 		t.Fatalf("%q", got)
+	}
+}
+
+func TestWatchReadsNoKeyUnlessScattered(t *testing.T) {
+	b := &bucket{t: t, n: loneNode(t)} // without KeepLatest, a key read fails
+	nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, Retention: wire.Retention{MaxAge: time.Hour}})
+	b.produce(0, keyed("k", "v"))
+	for _, err := range b.connect().Watch(nodetest.Short(t)) {
+		b.must(err)
+		break
+	}
+}
+
+func TestRefusedProduceDoesNotScatter(t *testing.T) {
+	b := newBucket(t, false)
+	for _, r := range []kmsg.Record{
+		{Value: []byte("no key")},
+		{Key: []byte("k"), Value: []byte("v"), Headers: []kmsg.Header{{Key: kafkarecord.SubjectHeader, Value: []byte("other")}}},
+	} {
+		told := askRaw[*kmsg.ProduceResponse](dialRaw(t, b.n), produceRequest("users", sealed(batchOf(r)))).Topics[0].Partitions[0]
+		if notes := b.n.Catalog.State().Stream("users").Notes; told.ErrorCode == 0 || notes[replica.ScatteredNote] != "" {
+			t.Fatalf("%q: error code %d, notes %v", r.Value, told.ErrorCode, notes)
+		}
+	}
+}
+
+// purge deletes all records in the partition that native clients choose for the key "k".
+func (b *bucket) purge() {
+	p, err := b.n.Replicas.Find(b.st.ID, beside("k", 0))
+	b.must(err)
+	b.must(p.Raft.DeleteBelow(p.Raft.HighWatermark()))
+	nodetest.Eventually(b.t, "the partition is empty", func() bool { return p.Start() == p.High() })
+}
+
+func TestDeleteOfAClientThatNeverReads(t *testing.T) {
+	b := newBucket(t, false)
+	kv := b.connect()
+	_, err := kv.Put(t.Context(), "k", []byte("native"))
+	b.must(err)
+	b.produce(1, keyed("k", "kafka"))
+	b.must(kv.Delete(t.Context(), "k"))
+	b.purge()
+	b.produce(1, keyed("z", "last"))
+	b.has("")
+}
+
+func TestPurgeOfOnePartitionUncoversAnOlderValue(t *testing.T) {
+	b := newBucket(t, false)
+	b.produce(1, keyed("k", "old"))
+	b.produce(0, kmsg.Record{Key: []byte("k")})
+	b.purge()
+	b.has("old")
+}
+
+func TestCopyKeepsTombstonesUntilOtherPartitionsCatchUp(t *testing.T) {
+	for name, mirror := range map[string]*cluster.Mirror{"restore": nil, "mirror": {Source: "elsewhere"}} {
+		t.Run(name, func(t *testing.T) {
+			b := &bucket{t: t, n: loneNode(t)}
+			b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 1, Restoring: true, Mirror: mirror})
+			var ends [4]uint64
+			store := func(shift uint32, age time.Duration, key string, headers ...wire.Header) {
+				var batch wire.Builder
+				batch.Reset(nil, wire.MaxBatch)
+				b.must(batch.Append("users", []byte(key), nil, headers, 1))
+				run := wire.Run{Base: ends[shift], Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()), Batches: batch.Finish(0, false)}
+				_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", shift), Runs: run.AppendTo(nil)})
+				b.must(err)
+				ends[shift]++
+			}
+			store(0, 100*time.Hour, "k", wire.Header{Name: []byte(wire.DeletedHeader)})
+			p, err := b.n.Replicas.Find(b.st.ID, beside("k", 0))
+			b.must(err)
+			nodetest.Eventually(t, "the tombstone is settled", func() bool {
+				_, _ = p.Raft.SettleBelow(1, true)
+				return p.Raft.Log().Bounds().Settled > 0
+			})
+			keeps := func(age time.Duration, lagging bool) bool {
+				for i := range 130 {
+					store(0, age, "")
+					_, err := p.Latest.Pass()
+					if b.must(err); lagging && i%20 == 0 {
+						store(1, 200*time.Hour, "")
+					}
+				}
+				runs, err := p.Latest.Get([]byte("k"), "", 1)
+				b.must(err)
+				return len(runs) > 0
+			}
+			if !keeps(time.Hour, false) {
+				t.Fatal("the tombstone is gone while the other partitions wait for their turn")
+			}
+			if !keeps(0, true) {
+				t.Fatal("the tombstone is gone while older records arrive")
+			}
+			if kept := keeps(0, false); kept != (mirror == nil) {
+				t.Fatalf("with idle partitions, the tombstone is kept: %t", kept)
+			}
+		})
 	}
 }
