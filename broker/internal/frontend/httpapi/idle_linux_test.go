@@ -11,7 +11,8 @@ import (
 
 // Each client has its own host and TLS connection, and the publishers leave theirs open.
 func TestIdleClientsAreCheap(t *testing.T) {
-	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit = 768 << 20 })
+	// The clients share the heap, so the limit applies only to the node's budgets, not to the garbage collector.
+	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit, c.OwnsProcess = 768<<20, false })
 	u.ctx = t.Context()
 	web, pay := team(t, n, cluster.StreamSpec{Name: "web"}), team(t, n, cluster.StreamSpec{Name: "pay"})
 	readers := make([]*source, 5000)
