@@ -140,7 +140,8 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
 		return errTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
-		return errTaken(r.Name)
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
+			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
 	case r.Action == fetchOffset:
 		if answer.Done = true; c != nil {
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)

@@ -48,7 +48,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 		}
 	}
 	if err == nil {
-		err = v.checkFilter(asking, filter)
+		err = v.checkFilter(asking, cl, filter)
 	}
 	var records iter.Seq2[client.Record, error]
 	var leave func() error
@@ -82,16 +82,30 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 }
 
 // checkFilter refuses another filter than that of a consumer that exists, because the filter would change for all programs that use it.
-func (v *sub) checkFilter(ctx context.Context, filter string) error {
+func (v *sub) checkFilter(ctx context.Context, cl *client.Client, filter string) error {
 	name := cmp.Or(v.as, v.queue)
 	one, err := v.Consumer(ctx, "", name)
-	namesakes := len(one.GetStreams()) > 1 && slices.Contains(one.Filters, filter) // the other filters may be those of another team
-	if err != nil || namesakes || slices.Equal(one.Filters, []string{filter}) {
+	if err != nil || slices.Equal(one.Filters, []string{filter}) {
 		return nil // the node says what else is wrong
 	}
-	reads := strings.Join(one.Filters, " and ")
-	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + filter, Err: fmt.Errorf("the %s %s reads %s, also for other programs", kindNames[one.Kind], name, reads),
-		Todo: "give " + reads + ", or another name"}
+	if len(one.Streams) > 1 && slices.Contains(one.Filters, filter) { // the other filters may be those of another team
+		if streams, err := cl.Streams(ctx); err != nil || !sharesStream(filter, one.Filters, streams) {
+			return err
+		}
+	}
+	reads, todo := strings.Join(one.Filters, " and "), "give another name: this command takes only one filter"
+	if len(one.Filters) == 1 {
+		todo = "give " + reads + ", or another name"
+	}
+	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + filter, Todo: todo,
+		Err: fmt.Errorf("the %s %s reads %s, also for other programs", kindNames[one.Kind], name, reads)}
+}
+
+// sharesStream reports whether filter and another one of all select the same stream.
+func sharesStream(filter string, all []string, streams []client.Stream) bool {
+	return slices.ContainsFunc(streams, func(st client.Stream) bool {
+		return captures(&st, filter) && slices.ContainsFunc(all, func(f string) bool { return f != filter && captures(&st, f) })
+	})
 }
 
 var kindNames = map[string]string{"positions": "consumer", "queue": "queue"}
