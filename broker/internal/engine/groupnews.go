@@ -23,7 +23,8 @@ type groupNews struct {
 
 // NoteSeek postpones the expiry of the Kafka group with this name, if there is one.
 func (en *Engine) NoteSeek(ctx context.Context, name string) error {
-	if en.Catalog.State().KafkaGroups[name] == nil {
+	stored := en.Catalog.State().KafkaGroups
+	if en.Config().KafkaGroupExpiry == 0 || stored[name] == nil && stored[unsweptName] != nil {
 		return nil
 	}
 	return en.tellCoordinator(ctx, groupNews{Name: name})
@@ -62,7 +63,7 @@ func (c *Caller) restoreGroup(ctx context.Context, st *cluster.Stream, one *save
 
 // tellCoordinator returns when the catalog has the news, if it stores Kafka groups.
 func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
-	if !en.Config().KafkaEnabled || en.Catalog.State().AllRead(cluster.FormatKafka) != nil {
+	if en.Catalog.State().AllRead(cluster.FormatKafka) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
@@ -78,9 +79,6 @@ func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
 
 // answerNews answers peer.AskGroupNews.
 func (en *Engine) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
-	if !en.Config().KafkaEnabled {
-		return none, nil
-	}
 	return none, en.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
 		if en.noteUse(t, news.Name); news.Stream != 0 {
 			id := news.Name

@@ -81,7 +81,7 @@ func (en *Engine) coordinate(do func(t *tenure, now time.Time) error) error {
 	defer g.mu.Unlock()
 	catalog, now := en.Catalog.Group(), time.Now()
 	term, leading := catalog.Term(), catalog.Leading()
-	leads := catalog.IsLeader() && !en.Stalled.Load() && en.Config().KafkaEnabled
+	leads := catalog.IsLeader() && !en.Stalled.Load()
 	if t := g.tenure; t != nil && (!leads || t.term != term || t.leading != leading) {
 		g.resignLocked()
 	}

@@ -23,6 +23,7 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/saved"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -116,26 +117,15 @@ func TestGroupsOfTeams(t *testing.T) {
 		as(t, "pay2").lead("shared")
 	})
 
-	t.Run("native-member", func(t *testing.T) {
-		own(t, "pay.in", "shared")
-		native, err := client.Connect(t.Context(), n.Address, client.WithCertificates(certs["pay"]))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer native.Close()
-		web := as(t, "web")
-		if _, err := native.Consumer(t.Context(), web.group, "pay.in"); err != nil {
-			t.Fatal(err)
-		}
-		web.is(web.commit("shared", 0, 9, ""), kerr.GroupAuthorizationFailed)
-	})
-
 	t.Run("pay:restored", func(t *testing.T) {
 		own(t, "pay.in", "shared")
-		target := StartSecure(t, ca, withDoor)
+		target := StartSecure(t, ca)
 		for to, from := range map[string]string{"pay.in": "pay.in", "shared": "shared", "copy": "shared"} {
 			restoreConsumers(t, n, from, target, to)
 		}
+		dir := target.Config().DataDir
+		StopNode(t, target)
+		target = StartSecure(t, ca, withDoor, func(c *env.Config) { c.DataDir = dir }) // Kafka is enabled after the restore
 		for _, who := range []string{"pay", "pay2", "web"} {
 			AddRules(t, target, Allow(Role(who), auth.RightRead, who[:3]+".>"), Allow(Role(who), auth.RightRead, "shared"))
 		}
@@ -144,6 +134,17 @@ func TestGroupsOfTeams(t *testing.T) {
 		if listed, err := target.Engine.As(auth.Identity{Name: "pay"}).ListGroups(t.Context()); listed[web.group].State == "" {
 			t.Errorf("the groups are %v, %v", listed, err)
 		}
+
+		// The protection also holds while the owner reads with a native client.
+		native, err := client.Connect(t.Context(), target.Address, client.WithCertificates(certs["pay"]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer native.Close()
+		if _, err := native.Consumer(t.Context(), importnames.GroupName(web.group), "pay.in"); err != nil {
+			t.Fatal(err)
+		}
+		web.is(web.commit("shared", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		dialGroup(t, target, web.group, certs["pay2"]).lead("pay.in", "shared")
 	})
 
