@@ -1,7 +1,6 @@
 package latest
 
 import (
-	"math"
 	"slices"
 	"sort"
 
@@ -15,24 +14,20 @@ type held struct {
 	passes int // since the keys were asked for
 }
 
-// HoldNone is the result of Config.HoldFrom that holds no tombstone.
-const HoldNone storage.Offset = math.MaxUint64
-
 // heldPasses is after how many passes the Keeper asks about held tombstones again.
 const heldPasses = 100
 
-// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others. It returns a
-// *storage.CorruptError if corrupt records may have a value of one of the others.
+// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others. A key counts
+// as having one if corrupt records may have it.
 func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	dir, err := k.advance()
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, d := range digests {
-		if all := dir.get(digestFrom(d)); len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart() {
+		all := dir.get(digestFrom(d))
+		if len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart() || k.hiding(dir, oldestOf(all, 1)) != nil {
 			with = append(with, d)
-		} else if damage := k.hiding(dir, oldestOf(all, 1)); damage != nil {
-			return nil, nil, damage
 		} else {
 			without = append(without, d)
 		}

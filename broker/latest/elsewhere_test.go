@@ -5,6 +5,7 @@ package latest
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,12 +53,39 @@ func TestCorruptRecordsMayHaveAValue(t *testing.T) {
 	w.settleAll()
 	w.corrupt("corrupt")
 	key := digestOf([]byte("k"), nil)
-	if _, _, err := w.keeper.Valued([][]byte{key[:]}); !errors.Is(err, storage.ErrCorrupt) {
-		t.Fatal(err)
+	for _, want := range []int{1, 0} {
+		if with, _, err := w.keeper.Valued([][]byte{key[:]}); len(with) != want || err != nil {
+			t.Fatalf("%d keys have a value, want %d: %v", len(with), want, err)
+		}
+		w.put(false, "k", "")
 	}
-	w.put(false, "k", "")
-	_, _, err := w.keeper.Valued([][]byte{key[:]})
+}
+
+func TestRepairFromAReplicaThatHasStrippedTheValue(t *testing.T) {
+	other := newWorld(t, Config{})
+	other.put(false, "k", "")
+	other.settleAll()
+	w := newWorld(t, Config{Fetch: func(_, _ storage.Offset) (all []storage.Entry, err error) {
+		err = other.log.Look(other.log.Settled()[0].ID, func(e storage.Entry) error {
+			if e.Payload = slices.Clone(e.Payload); e.Records > 0 && all == nil {
+				all = append(all, e)
+			}
+			return nil
+		})
+		return all, err
+	}})
+	w.put(false, "k", "corrupt")
+	w.settleAll()
+	w.must(w.keeper.Erase(Erasing{Below: 1, // a rewritten segment has hints
+		Has:   func(storage.SettledSegment) (bool, error) { return true, nil },
+		Match: func(storage.Offset, *wire.Record) bool { return false }}))
+	w.corrupt("corrupt")
+	_, _, err := w.keeper.Repair(0, 0)
 	w.must(err)
+	key := digestOf([]byte("k"), nil)
+	if with, _, err := w.keeper.Valued([][]byte{key[:]}); with != nil || err != nil {
+		t.Fatal("the key still has a value", err)
+	}
 }
 
 func TestHeldExpiredValueLosesItsPayload(t *testing.T) {

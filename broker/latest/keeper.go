@@ -56,9 +56,6 @@ type Config struct {
 	// Elsewhere returns those of the digests whose keys have a value in another partition (Keeper.Valued). Their
 	// tombstones stay, and after an error all do. It may block. Default: none has.
 	Elsewhere func(digests func() [][]byte) ([][]byte, error)
-	// HoldFrom returns the offset from which all tombstones stay, whatever their age. Each Pass calls it once. It may
-	// block. Default: there is none.
-	HoldFrom func() storage.Offset
 }
 
 // MaxKeep is the largest number of records of a key that a Keeper keeps.
@@ -76,9 +73,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Young == nil {
 		c.Young = func(storage.Offset, int64) bool { return false }
-	}
-	if c.HoldFrom == nil {
-		c.HoldFrom = func() storage.Offset { return HoldNone }
 	}
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }

@@ -79,16 +79,12 @@ func (k *Keeper) Pass() (Result, error) {
 
 // pass rewrites segments. If erase is not nil, it removes all records that erase names, and all that need not stay before them.
 func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
-	hold := HoldNone
-	if erase == nil {
-		hold = k.cfg.HoldFrom()
-	}
 	dir, err := k.advance()
 	if err != nil {
 		return done, err
 	}
 	dir.trim(k.part.LogStart())
-	parts, over, err := k.parts(dir, hold)
+	parts, over, err := k.parts(dir)
 	if err != nil {
 		return done, err
 	}
@@ -151,8 +147,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 }
 
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
-// record within the grace time, and none from the offset hold on.
-func (k *Keeper) parts(dir *directory, hold storage.Offset) (parts []part, over storage.Offset, err error) {
+// record within the grace time.
+func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
 	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
@@ -164,8 +160,7 @@ func (k *Keeper) parts(dir *directory, hold storage.Offset) (parts []part, over 
 		}
 		young := n.records > 0 && k.cfg.Young(s.End-1, s.LastRecord)
 		parts = append(parts, part{SettledSegment: s, young: young, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
-		if (len(parts) == 1 || over == s.Base) && s.End <= hold && !young && !k.cfg.ClockDoubt() &&
-			k.part.Outlived(s.End-1, s.LastRecord, grace) {
+		if (len(parts) == 1 || over == s.Base) && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			over = s.End
 		}
 	}
@@ -285,6 +280,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 		refused  []deletion // records of the last batches that need not stay
 		erased   []deletion
 		stripped []deletion // expired values that become tombstones
+		fetched  []deletion // tombstones from another replica, which may have stripped them
 		after    part
 	)
 	for _, p := range old {
@@ -335,6 +331,9 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			}
 		default:
 			after.live++
+		}
+		if lost.fetching() && Deletes(r) {
+			fetched = append(fetched, deletion{key, o})
 		}
 		noted.add(key, placeOf(o, Deletes(r) || strip(o)))
 		return true
@@ -391,7 +390,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	for _, d := range gone {
 		dir.forget(d.key, d.at)
 	}
-	for _, d := range stripped {
+	for _, d := range slices.Concat(stripped, fetched) {
 		dir.expire(d.key, d.at, false)
 		k.cfg.Cache.remove(cached{k, d.at})
 	}

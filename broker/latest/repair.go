@@ -33,7 +33,7 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 	if err != nil {
 		return 0, 0, err
 	}
-	parts, over, err := k.parts(dir, HoldNone)
+	parts, over, err := k.parts(dir)
 	if err != nil {
 		return 0, 0, err
 	}

@@ -3,8 +3,8 @@ package replica
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/latest"
@@ -78,46 +78,50 @@ type valuesRequest struct {
 
 // valuesAnswer is about the partitions that a node leads.
 type valuesAnswer struct {
-	Led   map[uint32]logEnd `json:"led"`
-	Found [][]byte          `json:"found"`
+	Led   []uint32 `json:"led"`
+	Found [][]byte `json:"found"`
 }
 
 // valuesAtOnce is how many digests one request has.
 const valuesAtOnce = 4096
 
+// firstCopyTime is how long a new mirror may take to copy the first stray key of its source.
+const firstCopyTime = 24 * time.Hour
+
+// awaitsValues reports whether a restore or a mirror fills a bucket whose keys may be scattered. Its partitions advance
+// independently, so a tombstone can arrive long before the older value that it hides.
+func awaitsValues(st *cluster.Stream, now time.Time) bool {
+	undecided := MayScatter(st) && (st.FromBackup() || now.Sub(time.UnixMilli(st.Created)) < firstCopyTime)
+	return st.Restoring && (Scattered(st) || undecided)
+}
+
 // valuesElsewhere is latest.Config.Elsewhere.
 func (p *Partition) valuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
-	if st := p.Stream(); !Scattered(st) && !copiesKeys(st) { // the note of a copy may not have reached this node yet
+	rs, st := p.replicas, p.Stream()
+	if awaitsValues(st, rs.Config().Clock()) {
+		return digests(), nil
+	}
+	if !Scattered(st) {
 		return nil, nil
 	}
 	for some := range slices.Chunk(digests(), valuesAtOnce) {
-		a, err := p.askOthers(some)
-		if err != nil {
-			return nil, err
+		ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
+		request, answered := valuesRequest{st.ID, p.Number, some}, map[uint32]bool{p.Number: true}
+		for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
+			found = append(found, r.Reply.Found...)
+			for _, number := range r.Reply.Led {
+				answered[number] = true
+			}
 		}
-		found = append(found, a.Found...)
+		cancel()
+		if missing := len(st.Partitions) - len(answered); missing > 0 {
+			return nil, fmt.Errorf("the leaders of %d partitions do not answer", missing)
+		}
 	}
 	return found, nil
 }
 
-// askOthers joins the answers of the leaders of all other partitions.
-func (p *Partition) askOthers(digests [][]byte) (valuesAnswer, error) {
-	rs, st := p.replicas, p.Stream()
-	ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
-	defer cancel()
-	request, all := valuesRequest{st.ID, p.Number, digests}, valuesAnswer{Led: make(map[uint32]logEnd)}
-	for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
-		all.Found = append(all.Found, r.Reply.Found...)
-		maps.Copy(all.Led, r.Reply.Led)
-	}
-	if missing := len(st.Partitions) - 1 - len(all.Led); missing > 0 {
-		return all, fmt.Errorf("the leaders of %d partitions do not answer", missing)
-	}
-	return all, nil
-}
-
 func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAnswer, err error) {
-	a.Led = make(map[uint32]logEnd)
 	for key, p := range rs.Partitions.All() {
 		if key.Stream != r.Stream || p.Number == r.Except || p.Latest == nil || !p.Leads() {
 			continue
@@ -126,7 +130,7 @@ func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAn
 		if found, r.Digests, err = p.Latest.Valued(r.Digests); err != nil {
 			return a, err
 		}
-		a.Led[p.Number], a.Found = p.logEnd(), append(a.Found, found...)
+		a.Led, a.Found = append(a.Led, p.Number), append(a.Found, found...)
 	}
 	return a, nil
 }

@@ -297,48 +297,33 @@ func TestPurgeOfOnePartitionUncoversAnOlderValue(t *testing.T) {
 	b.has("old")
 }
 
-func TestCopyKeepsTombstonesUntilOtherPartitionsCatchUp(t *testing.T) {
+func TestCopyKeepsTombstonesForValuesThatArriveLater(t *testing.T) {
 	for name, mirror := range map[string]*cluster.Mirror{"restore": nil, "mirror": {Source: "elsewhere"}} {
 		t.Run(name, func(t *testing.T) {
 			b := &bucket{t: t, n: loneNode(t)}
 			b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 1, Restoring: true, Mirror: mirror})
-			var ends [4]uint64
-			store := func(shift uint32, age time.Duration, key string, headers ...wire.Header) {
+			var end uint64
+			store := func(age time.Duration, key string, headers ...wire.Header) {
 				var batch wire.Builder
 				batch.Reset(nil, wire.MaxBatch)
 				b.must(batch.Append("users", []byte(key), nil, headers, 1))
-				run := wire.Run{Base: ends[shift], Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()), Batches: batch.Finish(0, false)}
-				_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", shift), Runs: run.AppendTo(nil)})
+				run := wire.Run{Base: end, Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()), Batches: batch.Finish(0, false)}
+				_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", 0), Runs: run.AppendTo(nil)})
 				b.must(err)
-				ends[shift]++
+				end++
 			}
-			store(0, 100*time.Hour, "k", wire.Header{Name: []byte(wire.DeletedHeader)})
+			store(100*time.Hour, "k", wire.Header{Name: []byte(wire.DeletedHeader)})
 			p, err := b.n.Replicas.Find(b.st.ID, beside("k", 0))
 			b.must(err)
 			nodetest.Eventually(t, "the tombstone is settled", func() bool {
 				_, _ = p.Raft.SettleBelow(1, true)
 				return p.Raft.Log().Bounds().Settled > 0
 			})
-			keeps := func(age time.Duration, lagging bool) bool {
-				for i := range 130 {
-					store(0, age, "")
-					_, err := p.Latest.Pass()
-					if b.must(err); lagging && i%20 == 0 {
-						store(1, 200*time.Hour, "")
-					}
-				}
-				runs, err := p.Latest.Get([]byte("k"), "", 1)
-				b.must(err)
-				return len(runs) > 0
-			}
-			if !keeps(time.Hour, false) {
-				t.Fatal("the tombstone is gone while the other partitions wait for their turn")
-			}
-			if !keeps(0, true) {
-				t.Fatal("the tombstone is gone while older records arrive")
-			}
-			if kept := keeps(0, false); kept != (mirror == nil) {
-				t.Fatalf("with idle partitions, the tombstone is kept: %t", kept)
+			store(0, "")
+			_, err = p.Latest.Pass()
+			b.must(err)
+			if runs, err := p.Latest.Get([]byte("k"), "", 1); len(runs) == 0 {
+				t.Fatal("the tombstone is gone", err)
 			}
 		})
 	}
