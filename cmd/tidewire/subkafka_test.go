@@ -18,8 +18,8 @@ func TestSubKeepsTheFiltersOfAKafkaGroup(t *testing.T) {
 	t.Cleanup(func() { clitest.StopNode(t, n) })
 	c, kafka := newCLI(t, n), sure(kgo.NewClient(kgo.SeedBrokers(n.Addr().String())))
 	defer kafka.Close()
-	c.ok("stream", "add", "wide")
-	c.ok("stream", "add", "exact", "--subject", "exact")
+	c.ok("stream", "create", "wide")
+	c.ok("stream", "create", "exact", "--subject", "exact")
 	commit := kmsg.OffsetCommitRequest{Group: "app", Generation: -1}
 	for _, topic := range []string{"wide", "exact"} {
 		c.ok("pub", topic, "x")

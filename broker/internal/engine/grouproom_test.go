@@ -35,7 +35,7 @@ func TestNoTeamFillsTheRoom(t *testing.T) {
 	}
 	store("live0", nil)
 	store("empty4", nil)
-	if !store("live4", live("web")) || !store("live4", live("web")) || !store(unsweptName, new(groupRecord)) {
+	if !store("live4", live("web")) || !store("live1", live("web")) || !store(unsweptName, new(groupRecord)) {
 		t.Error("deleted groups make no room")
 	}
 }
