@@ -23,11 +23,15 @@ type groupNews struct {
 
 // NoteSeek postpones the expiry of the Kafka group with this name, if there is one.
 func (en *Engine) NoteSeek(ctx context.Context, name string) error {
-	stored := en.Catalog.State().KafkaGroups
-	if en.Config().KafkaGroupExpiry == 0 || stored[name] == nil && stored[unsweptName] != nil {
+	stored, expires := en.Catalog.State().KafkaGroups, en.Config().KafkaGroupExpiry > 0
+	if stored[name] == nil && (!expires || stored[unsweptName] != nil) {
 		return nil
 	}
-	return en.tellCoordinator(ctx, groupNews{Name: name})
+	// An operator may turn the expiry on later. Until then, a seek also works without a coordinator.
+	if err := en.tellCoordinator(ctx, groupNews{Name: name}); expires {
+		return err
+	}
+	return nil
 }
 
 // withGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.

@@ -245,12 +245,33 @@ func TestKafkaGroupExpiryAfterSeekAndFailover(t *testing.T) {
 	kafka := w.connectKafka()
 	sought, dead := w.kafkaMemberAt(w.coordinator(), kafka, "sought", topic), w.kafkaMemberAt(w.coordinator(), kafka, "dead", topic)
 	w.ok(cmp.Or(sought.commit(0), dead.commit(0)), "commit")
-	time.Sleep(expiry - time.Minute)
+	time.Sleep(expiry - time.Minute) // the groups age, in virtual time
 	w.seekGroup(w.leader(topic), "sought", 1)
 	w.leader(topic).kill()
-	time.Sleep(expiry - time.Minute)
+	w.outlives(sought, dead, expiry)
+}
+
+func TestKafkaGroupExpiryEnabledAfterSeek(t *testing.T) {
+	w := newCluster(t, 1)
+	w.create(&adminv1.Stream{Name: "a"})
+	node := w.machines[0]
+	group := func(name string) *kafkaMember { return w.kafkaMemberAt(node, w.connectKafka(), name, "a") }
+	w.ok(cmp.Or(group("sought").commit(0), group("dead").commit(0)), "commit")
+	w.publishMore(w.connect(), "a", 1, ledger{})
+	w.until("the first sweep", func() bool { return node.node().Catalog.State().KafkaGroups["/unswept"] != nil })
+	w.seekGroup(node, "sought", 1)
+	w.configure = func(_ *machine, c *env.Config) { c.KafkaGroupExpiry = time.Minute }
+	node.stop()
+	node.start()
+	w.await("restart", time.Minute, w.settled)
+	w.outlives(group("sought"), group("dead"), 3*time.Minute)
+}
+
+// outlives waits until one group has expired. The other must still be at offset 1.
+func (w *world) outlives(sought, dead *kafkaMember, limit time.Duration) {
+	w.catch("the expiry", limit, time.Second, func() bool { return dead.at.node().Catalog.State().KafkaGroups[dead.group] == nil })
 	if got := [2]int64{must(sought.fetch()), must(dead.fetch())}; got != [2]int64{1, -1} {
-		t.Errorf("the groups with and without a seek are at %v", got)
+		w.fail("expiry", "the groups with and without a seek are at %v", got)
 	}
 }
 
