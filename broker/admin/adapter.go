@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -67,8 +68,8 @@ func (a *adapter) Eraser() (Erasures, error) {
 	return part[Erasures](a.cfg.Erasures, lacks("NO_ERASURES", "this node cannot erase records"))
 }
 
-func (*adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
-	return memory.New(math.MaxInt64), new(roster.Roster), new(quota.Book)
+func (*adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
+	return memory.New(math.MaxInt64), new(roster.Roster), new(quota.Book), new(failures.Book)
 }
 
 func (*adapter) AskClients(context.Context, *roster.Query) (roster.Answer, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -26,6 +27,14 @@ func (s *Server) finish(ctx context.Context, method string, request any, began t
 	err = s.status(method, request, err)
 	if _, known := access[method]; !known {
 		method = "unknown"
+	}
+	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) { // not an operator's typing error
+		told := status.Convert(err)
+		for _, detail := range told.Details() {
+			if info, is := detail.(*errdetails.ErrorInfo); is {
+				s.gate.Refused(s.gated(ctx, method, nil), info.Reason, told.Message())
+			}
+		}
 	}
 	s.gate.Observe(method, callerOf(ctx).conn, began, status.Code(err))
 	return err

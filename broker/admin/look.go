@@ -24,8 +24,8 @@ type look struct {
 type viewer struct {
 	sees    func(*cluster.Stream) bool
 	reads   func(filters []string) bool
-	clients bool   // it may see which clients were refused
-	user    string // it may see the missing topics of this user in any case
+	clients bool   // it may see the clients of all users
+	user    string // it may see the refusals and credentials of this user in any case
 }
 
 func (s *Server) viewerOf(ctx context.Context) viewer {
@@ -39,7 +39,7 @@ func (s *Server) viewerOf(ctx context.Context) viewer {
 
 // Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
 func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, false, ""}, list)
+	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, true, ""}, list)
 	if err != nil {
 		return nil, err
 	}
@@ -97,13 +97,7 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	l.Unwatched = unwatched
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
-	if !v.clients {
-		for _, n := range l.Nodes {
-			n.Refusals = slices.DeleteFunc(slices.Clone(n.Refusals), func(r diagnose.Refusal) bool {
-				return r.MissingTopic == "" || v.user == "" || r.User != v.user
-			})
-		}
-	}
+	l.hideFacts(v, catalog, seen)
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalog, &l.info, func(st *cluster.Stream) bool { return seen[st.ID] })
 	hidden := func(name string) bool { st := catalog.Stream(name); return st == nil || !seen[st.ID] }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -33,8 +34,8 @@ type adapter struct {
 	rules  streamrules.Streams
 }
 
-func (a *adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
-	return a.memory, new(roster.Roster), new(quota.Book)
+func (a *adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
+	return a.memory, new(roster.Roster), new(quota.Book), new(failures.Book)
 }
 
 func (a *adapter) As(id auth.Identity) nats.Caller                                 { return caller{a.Node, a.Rights(id)} }

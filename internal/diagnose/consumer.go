@@ -19,6 +19,8 @@ const (
 	manyFailures = 5
 	failingFor   = 10 * time.Second
 
+	abandonedAfter = time.Hour // a consumer without members may be left over when its lag is so old
+
 	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
 )
 
@@ -73,16 +75,22 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 	if len(idle) > 0 {
 		found.add(levelWarning, "groups-idle", "cluster", "No client uses %s: %s.", prose.Plural(len(idle), "Kafka consumer group"), prose.SomeNames(idle)).
 			because("The cluster has so many idle groups that they get no lag metrics, forecasts or findings of their own.").
-			do("To delete such groups automatically, set or lower kafka.group-expiry on all nodes.").
-			do("To examine one:", "why", "consumer", idle[0])
+			do("To examine one:", "why", "consumer", idle[0]).
+			do("To delete such groups automatically, set or lower kafka.group-expiry on all nodes.")
 	}
 }
 
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
+	var own Findings
 	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) {
-		s.examineProgress(found, c)
+		s.examineProgress(&own, c)
 	}
+	s.examineGivenUp(&own, c)
+	if !own.Serious().has("consumer-stuck", "consumer-full", "consumer-dropping", "consumer-dead-letters") {
+		s.examineRetries(&own, c)
+	}
+	*found = append(*found, own...)
 	s.examineLosing(found, c)
 	s.examineLost(found, c)
 }
@@ -98,7 +106,9 @@ func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
 func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
-	absent := len(c.Members) == 0
+	failures := s.failuresOf(c)
+	restarts := failures.exits.continues() && idle >= failures.exits.Ago+2*FailureStep || failures.redelivered.continues() // and does not get further
+	absent := len(c.Members) == 0 && !restarts
 	switch blocked := blockedIn(c, patience); {
 	case c.MostIdle.GetPausedUntil() != nil:
 		found.add(levelNote, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
@@ -109,9 +119,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 			do("Give the right back, or have a NATS client with the rights create the consumer again. It keeps its position.")
 	case absent && slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining):
 	case absent:
-		f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
-			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.")
-		s.adviseSkip(f, "If the consumer is not needed any more:", "consumer", "rm", c.Name)
+		s.explainAbsent(found, c, failures)
 	case c.Full:
 		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
 			because("Each partition has %s.", QueueLimits())
@@ -125,10 +133,22 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		f.do("See where it is full:", "consumer", "show", c.Name)
 	case len(blocked) > 0:
 		s.explainBlocked(found, c, blocked)
-	case idle >= patience:
+	case idle >= patience, restarts && c.Queue == nil:
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
+	}
+}
+
+// explainAbsent adds a consumer with a backlog and no members.
+func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures *consumerFailures) {
+	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
+		because("It has %s.", s.left(c)).
+		do("Start its program, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
+	if failures.exits.Total > 0 {
+		f.because("%s", failures.exits.lastExit())
+	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
+		s.adviseSkip(f, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
 	}
 }
 
@@ -222,7 +242,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
-	switch {
+	switch failures := s.failuresOf(c); {
+	case failures.exits.continues():
+		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
+			offset, failures.exits.lastExit())
+	case len(c.Members) == 0:
+		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case p.InFlight > 0 || p.Waiting > 0:
@@ -230,7 +255,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	default:
 		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
-	f.do("Look at the log of the program, and restart it. See all partitions and their members:", "consumer", "show", c.Name)
+	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil {
 		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
@@ -286,7 +311,8 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", c.Name)
 	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
-			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
+			because("Its programs get only new records.").do("See its offsets:", "consumer", "show", c.Name).
+			do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}
 }
 

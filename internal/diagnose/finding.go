@@ -31,6 +31,7 @@ type Finding struct {
 	Streams []string `json:"streams,omitempty" doc:"the streams that a finding about the cluster concerns"`
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
+	progress  uint64        // a change of it begins that time again
 	unsettles bool          // cluster status --wait waits for its end
 	left      time.Duration // until a disk that fills is full
 }

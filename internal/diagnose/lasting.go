@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"fmt"
 	"time"
 )
 
@@ -18,7 +19,7 @@ const (
 // Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it after Watch has returned it.
 type Seen map[[2]string]time.Time
 
-func (f *Finding) key() [2]string { return [2]string{f.Kind, f.About} }
+func (f *Finding) key() [2]string { return [2]string{f.Kind, fmt.Sprint(f.About, " ", f.progress)} }
 
 // after has a finding count only when it has lasted so long.
 func (f *Finding) after(patience time.Duration) *Finding {

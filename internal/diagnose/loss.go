@@ -1,9 +1,11 @@
 package diagnose
 
 import (
+	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -16,25 +18,59 @@ const (
 	freshLoss = 30 * time.Second
 )
 
-// limit is a limit of retention, with the flag that raises it.
-type limit struct{ flag, value string }
+// limit is a limit of retention, as the flag that sets it.
+type limit string
 
-var (
-	ageLimit    = limit{"--max-age", "DURATION"}
-	sizeLimit   = limit{"--max-bytes", "SIZE"}
-	numberLimit = limit{"--max-records", "N"}
+const (
+	ageLimit    limit = "--max-age"
+	sizeLimit   limit = "--max-bytes"
+	numberLimit limit = "--max-records"
 )
+
+// adviseKeeping adds a command that at least doubles a limit, and raises each so that the backlog takes at most half of it.
+func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1.Consumer, doubled limit) {
+	parts := map[limit]float64{doubled: 1}
+	for _, p := range c.PartitionStates {
+		if p.Stream == st.Name && p.Lag.GetRecords()+p.Delayed > 0 {
+			s.eachLimit(st, p, func(l limit, part float64) { parts[l] = max(parts[l], part) })
+		}
+	}
+	r, args := st.Retention, []any{"stream", "edit", st.Name}
+	if age := r.GetMaxAge().AsDuration(); age > 0 {
+		parts[ageLimit] = max(parts[ageLimit], float64(longestDelay(c, st))/float64(age))
+	}
+	if times := math.Ceil(2 * parts[ageLimit]); times > 1 {
+		args = append(args, ageLimit, prose.Duration(time.Duration(times)*r.MaxAge.AsDuration()))
+	}
+	if times := math.Ceil(2 * parts[sizeLimit]); times > 1 {
+		args = append(args, sizeLimit, units.BytesText(int64(times)*int64(r.MaxBytes)))
+	}
+	if times := math.Ceil(2 * parts[numberLimit]); times > 1 {
+		args = append(args, numberLimit, uint64(times)*r.MaxRecords)
+	}
+	f.do(text, args...)
+}
 
 // nearest returns the limit that the oldest unfinished record of a partition comes nearest to, and how near: 1 is at the limit.
 func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, part float64) {
-	consider := func(other limit, used, most float64) {
-		if most > 0 && (used/most > part || l == limit{}) {
-			l, part = other, used/most
+	s.eachLimit(st, p, func(other limit, near float64) {
+		if near > part || l == "" {
+			l, part = other, near
+		}
+	})
+	return l, part
+}
+
+// eachLimit calls visit for each limit that can delete that record.
+func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit func(l limit, part float64)) {
+	consider := func(l limit, used, most float64) {
+		if most > 0 {
+			visit(l, used/most)
 		}
 	}
 	consider(ageLimit, float64(s.storedFor(p)), float64(st.Retention.GetMaxAge().AsDuration()))
 	if st.KeepsWhenFull || p.HighWatermark <= p.StartOffset {
-		return l, part
+		return
 	}
 	var g Group
 	if int(p.Partition) < len(st.Groups) {
@@ -45,7 +81,6 @@ func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, p
 	if int(p.Partition) < len(st.Groups) {
 		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.span(p.StartOffset, p.HighWatermark), 1)), float64(st.Retention.GetMaxBytes()))
 	}
-	return l, part
 }
 
 // storedFor is how long a partition has had the oldest record of a consumer's lag.
@@ -65,7 +100,7 @@ func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part flo
 		other, near := s.nearest(st, p)
 		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > part) {
 			l, part, at = other, near, p
-		} else if l == (limit{}) {
+		} else if l == "" {
 			l = other
 		}
 	}
@@ -79,13 +114,13 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 	}
 	for _, st := range s.streamsOf(c) {
 		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && longestDelay(c, st) >= age { // the limit was lowered
-			found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
-				because("The stream %s, and the longest delay is %s.", st.keeps(), prose.Duration(longestDelay(c, st))).
-				do("Keep records for longer:", "stream", "edit", st.Name, ageLimit.flag, ageLimit.value)
+			f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
+				because("The stream %s, and the longest delay is %s.", st.keeps(), prose.Duration(longestDelay(c, st)))
+			s.adviseKeeping(f, "Keep records for longer:", st, c, ageLimit)
 			continue
 		}
 		l, part, p := s.nearestOf(st, c)
-		if p == nil || l == (limit{}) {
+		if p == nil || l == "" {
 			continue
 		}
 		var at *time.Time
@@ -115,7 +150,7 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		if near {
 			f.because("In partition %d, the oldest unfinished record has reached %.0f%% of that.", p.Partition, 100*part)
 		}
-		f.do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, l.flag, l.value)
+		s.adviseKeeping(f, "Keep more until the consumer has caught up:", st, c, l)
 	}
 }
 
@@ -177,8 +212,8 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	}
 	if limited {
 		f.because("Stream %s %s.", st.Name, st.keeps())
-		if l, _, _ := s.nearestOf(st, c); l != (limit{}) {
-			f.do("If it was retention, keep more, so that it loses no others:", "stream", "edit", st.Name, l.flag, l.value)
+		if l, _, _ := s.nearestOf(st, c); l != "" {
+			s.adviseKeeping(f, "If it was retention, keep more, so that it loses no others:", st, c, l)
 		}
 	}
 	if known && since == 0 && len(c.Members) == 0 {

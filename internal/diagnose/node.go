@@ -1,15 +1,12 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 )
-
-// certificateWarning is how long before its end a certificate is reported at the earliest.
-const certificateWarning = 30 * 24 * time.Hour
 
 var nodeChecks = []string{
 	"nodes: they answer, have all records, and lead a fair share of the partitions",
@@ -122,12 +119,14 @@ func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
 	}
 }
 
-// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at its higher number.
+// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at the node that is
+// partitioned from more others, or else at its higher number.
 func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	var names []string
 	patience := linkPatience
-	for _, other := range s.Nodes {
-		if other.Id < n.Id && other.Reachable && !linked(n, other) {
+	cut := s.cutFrom(n)
+	for _, other := range cut {
+		if cmp.Or(cmp.Compare(len(cut), len(s.cutFrom(other))), cmp.Compare(n.Id, other.Id)) > 0 {
 			if names = append(names, other.About()); !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
 				patience = 0
 			}
@@ -138,6 +137,10 @@ func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 			because("All of them run, but a replica gets no records from a leader that it does not reach.").
 			do("Check routes and firewalls between their machines, in both directions.")
 	}
+}
+
+func (s *Snapshot) cutFrom(n *Node) []*Node {
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(other *Node) bool { return other == n || !other.Reachable || linked(n, other) })
 }
 
 // examineLag finds a node whose replicas lack records, unless another trouble of the node explains that.
@@ -171,14 +174,14 @@ func (s *Snapshot) examineLag(found *Findings, n *Node) {
 		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
 }
 
-// examineCertificates finds a certificate that should have been renewed by now. That is usually done when a third of its life is left.
+// examineCertificates finds a certificate that should have been renewed by now.
 func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 	for _, c := range n.Certificates {
 		left := c.Ends.Sub(s.Now)
-		if left >= min(certificateWarning, c.Ends.Sub(c.Begins)/4) {
+		if !c.Due(s.Now) {
 			continue
 		}
-		whose, about, date := "A certificate of "+n.About(), n.About(), c.Ends.UTC().Format("2006-01-02 15:04 UTC")
+		whose, about, date := "A certificate of "+n.About(), n.About(), c.date()
 		if c.CA {
 			whose, about = "The certificate of the CA", "cluster"
 		}

@@ -95,7 +95,8 @@ func examineRecovered(found *Findings, st *Stream) {
 	for i := range st.Groups {
 		if node := st.Groups[i].Survivor; node != 0 {
 			found.add(levelWarning, "stream-recovering", st.About(), "Stream %s, partition %d, waits until node %d has recovered it.", st.Name, i, node).
-				unsettling().because("That takes seconds if the node runs.").do("If that node is lost too:", "partition", "recover", st.Name, i)
+				unsettling().because("That takes seconds if the node runs.").do("Start it if it is down. See its state:", "why", "node", node).
+				do("If that node is lost too:", "partition", "recover", st.Name, i)
 		} else if st.Groups[i].Recovering {
 			numbers = append(numbers, uint32(i))
 		}
@@ -103,7 +104,8 @@ func examineRecovered(found *Findings, st *Stream) {
 	if len(numbers) > 0 {
 		found.add(levelWarning, "stream-recovering", st.About(), "Stream %s has only one copy of %s, because of a recovery.", st.Name, partitionNames(numbers)).
 			unsettling().because("It gets its replicas back by itself when %s can take one.", prose.Plural(st.Replicas, "node")).
-			do("Replace the nodes that are lost, or lower the number of replicas:", "stream", "edit", st.Name, "--replicas", "N")
+			do("Replace the nodes that are lost. See which ones:", "cluster", "status").
+			do("Or lower the number of replicas:", "stream", "edit", st.Name, "--replicas", "N")
 	}
 }
 
@@ -142,6 +144,9 @@ func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
 func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 	if slices.ContainsFunc(streams, func(st *Stream) bool { return slices.ContainsFunc(st.Groups, s.oneOfTwoDown) }) {
 		f.do("If one of two replicas is lost for good, replace or remove its node first: an intact survivor then continues without a loss.")
+	}
+	if len(f.Do) == 0 {
+		f.do("Keep the data directories of all nodes, because one may have the only good copy.")
 	}
 	text, named := "If the missing replicas are lost for good, continue without them. This first shows which records may be lost:", 0
 	if s.NoRecovery {

@@ -3,51 +3,94 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Refusal is a request that a node has refused recently, in a protocol whose answers have no room for the reason.
-type Refusal struct {
-	Door  string        `json:"door"`
-	Name  string        `json:"name,omitempty"` // what the client says about itself
-	User  string        `json:"user,omitempty"`
-	Host  string        `json:"host"`
-	Code  string        `json:"code"`  // what the client was told
-	Words string        `json:"words"` // the reason for the last refusal
-	Count uint64        `json:"count"` // refusals of this client with this code
-	Ago   time.Duration `json:"ago"`   // since the last one
+// The reasons of refusals that are no error codes of the native protocol.
+const (
+	ReasonTLS          = "TLS"           // the handshake has failed
+	ReasonSlowReader   = "SLOW_READER"   // the node has disconnected a client that does not read
+	ReasonNoResponders = "NO_RESPONDERS" // no stream and no subscriber takes a NATS request
+	ReasonOther        = "OTHER"         // an error that only Kafka or NATS has
+)
 
-	MissingTopic string `json:"missing_topic,omitempty"` // the topic that the client expected the node to create
+const (
+	// manyRefusals get a note also if they are over.
+	manyRefusals = 10
+	// mostRefused is how many findings about refusals a report has.
+	mostRefused = 32
+)
+
+// examineRefusals reports the clients that the nodes refuse. The other findings must be in found, as they may be the cause.
+func (s *Snapshot) examineRefusals(found *Findings, about Target) {
+	var all Findings
+	for _, t := range tallies(s.Nodes, Refused, func(c Cause) Cause {
+		if c.User != "" { // each copy of an application may have its own name
+			c.Client = ""
+		}
+		return c
+	}) {
+		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name)
+		unexplained := t.Protocol == "kafka" // many of its responses have no room for the reason
+		switch {
+		case s.explains(*found, t):
+		case concerns && t.continues():
+			explainRefusal(&all, levelWarning, t)
+		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
+			explainRefusal(&all, levelNote, t)
+		}
+	}
+	if all = all.sorted(""); len(all) > mostRefused {
+		all[mostRefused-1].because("The report leaves out %s like this.", prose.Plural(len(all)-mostRefused, "older finding"))
+		all = all[:mostRefused]
+	}
+	*found = append(*found, all...)
 }
 
-// examineRefusals reports the refusals of all nodes, the newest first. Any client can cause one, so it is a note.
-func (s *Snapshot) examineRefusals(found *Findings) {
-	type atNode struct {
-		Refusal
-		node uint64
+// explains reports whether another finding has the cause of a refusal.
+func (s *Snapshot) explains(found Findings, t *tally) bool {
+	switch t.Reason {
+	case wire.CodeOverloaded.String():
+		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
+			s.lasting(found, false).has("node-overloaded", "disk-slow")
+	case wire.CodeAuth.String():
+		return slices.ContainsFunc(s.expiring(), func(c Credential) bool { return c.Token != "" && strings.Contains(t.Words, c.Token) })
 	}
-	var all []atNode
-	for _, n := range s.Nodes {
-		for _, r := range n.Refusals {
-			all = append(all, atNode{r, n.Id})
-		}
+	return false
+}
+
+func explainRefusal(found *Findings, level string, t *tally) {
+	who := strings.TrimSpace(t.Protocol + " client")
+	if t.Client != "" {
+		who += fmt.Sprintf(" %q", t.Client)
 	}
-	slices.SortStableFunc(all, func(a, b atNode) int { return int(a.Ago.Milliseconds() - b.Ago.Milliseconds()) })
-	for _, r := range all {
-		who := fmt.Sprintf("%s client %q at %s", r.Door, r.Name, r.Host)
-		if r.User != "" {
-			who += fmt.Sprintf(" (user %s)", r.User)
-		}
-		if topic := r.MissingTopic; topic != "" {
-			found.add(levelNote, "topic-missing", "cluster", "The %s asked node %d for the missing topic %s, last %s ago.", who, r.node, topic, prose.Span(r.Ago)).
-				because("%s", r.Words).
-				do("To create it:", "stream", "create", topic, "--subject", topic)
-			continue
-		}
-		found.add(levelNote, "client-refused", "cluster", "Node %d has refused %s of the %s with %s, last %s ago.", r.node, prose.Plural(r.Count, "request"), who, r.Code, prose.Span(r.Ago)).
-			because("%s", r.Words).
-			do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", r.Door, "--node", r.node)
+	if who += " at " + t.Host.String(); t.User != "" {
+		who += fmt.Sprintf(" (user %s)", t.User)
+	}
+	if t.Topic != "" {
+		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.", who, t.where(), t.Topic, prose.Roughly(t.Ago)).
+			because("%s", t.Words).do("To create it:", "stream", "create", t.Topic, "--subject", t.Topic)
+		return
+	}
+	code := t.Reason
+	if t.Code != "" {
+		code = t.Code
+	}
+	f := found.add(level, "client-refused", "cluster", "The %s was refused with %s by %s: %s %s.", who, code, t.where(),
+		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
+	switch t.Reason {
+	case ReasonTLS:
+		f.do("Give the client TLS, the CA of the cluster, and a valid certificate or token.")
+	case ReasonSlowReader:
+		f.do("Make the client read faster, or reduce its prefetch.")
+	case ReasonNoResponders:
+		f.do("Start the service that should reply, or correct the subject. If a stream should store it, compare the subjects:", "stream", "ls")
+	case ReasonOther:
+		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", t.Protocol)
+	default:
+		f.do("Correct that. The reference has the usual causes:", "explain", t.Reason)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -79,6 +80,9 @@ func run(t *testing.T, script, guide string) string {
 			if !strings.Contains(guide, "`"+f.Kind+"`") || len(f.Do) == 0 {
 				t.Errorf("%s: the guide lacks the kind %s, or it has no remedy", lines[0], f.Kind)
 			}
+			if len(f.Do) > 0 && destroys(&f, f.Do[0].Command) {
+				t.Errorf("%s: the first advice of %s destroys something: %s", lines[0], f.Kind, f.Do[0].Command)
+			}
 			out = append(out, fmt.Sprintf("    %s, %s: %s", f.Level, f.About, f.What))
 			if f.Why != "" {
 				out = append(out, "      why: "+f.Why)
@@ -91,6 +95,13 @@ func run(t *testing.T, script, guide string) string {
 		}
 	}
 	return strings.Join(out, "\n")
+}
+
+var destructive = regexp.MustCompile(`^tidewire \w+ (rm|remove|purge|seek|reject|recover|revoke) `)
+
+// destroys reports whether a command deletes or skips something. A finding about a consumer only raises limits.
+func destroys(f *diagnose.Finding, command string) bool {
+	return destructive.MatchString(command) || strings.Contains(command, " --max-") && !strings.HasPrefix(f.Kind, "consumer-")
 }
 
 func ask(s *diagnose.Snapshot, words []string) (answer string, shown diagnose.Findings) {

@@ -31,7 +31,8 @@ type Snapshot struct {
 	NoRecovery     bool // the data format that recoveries need is held back
 	NoKafkaFormat  bool // so is the one with which nodes enforce the configs of Kafka topics
 
-	hasOutage *bool // the result of outage; nil: not known yet
+	hasOutage  *bool                        // the result of outage; nil: not known yet
+	byConsumer map[string]*consumerFailures // the same for failing
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 }
@@ -49,6 +50,8 @@ type NodeFacts struct {
 	GivenUp bool // by a recovery; no new node has replaced it yet
 	Revoked bool // the last certificate that it has told the cluster
 
+	Joined time.Time // when it joined the cluster
+
 	DelaysMoves bool // replicas have to move, and its version is too old for that
 
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
@@ -60,7 +63,9 @@ type NodeFacts struct {
 	Clock        time.Time // zero: not known
 	Certificates []Certificate
 	Reached      []Reached
-	Refusals     []Refusal // a user who may not see clients gets only its own missing topics
+	Failures     []Failure
+	Restarts     []Restart // the newest first
+	Credentials  []Credential
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out
 	Unmoved      string // why old records do not move to the object store

@@ -157,32 +157,20 @@ func examineArrivals(found *Findings, st *Stream) {
 	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
-// examineMoves adds one note for all streams that get new replicas.
-func examineMoves(found *Findings, streams []*Stream) {
-	var names []string
-	for _, st := range streams {
-		if slices.ContainsFunc(st.Groups, func(g Group) bool { return slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Joining }) }) {
-			names = append(names, st.Name)
-		}
-	}
-	if len(names) > 0 {
-		found.add(levelNote, "replicas-moving", "cluster", "Some partitions get new replicas. Streams: %s.", prose.SomeNames(names)).
-			because("Copying their records takes a share of the disks and the network.").do("See how much is left:", "cluster", "status")
-	}
-}
-
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
 func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
+	const seeRetention = "See what it holds:"
 	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)
 	switch {
 	case a.Records == 0 || st.Restoring:
 	case len(st.limits()) == 0:
 		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
-			because("Reading or acknowledging a record does not delete it.").do("To free space, set a limit:", "stream", "edit", st.Name, "--max-age", "DURATION")
+			because("Reading or acknowledging a record does not delete it.").do(seeRetention, "stream", "show", st.Name).
+			do("To free space, set a limit, which deletes older records:", "stream", "edit", st.Name, "--max-age", "DURATION")
 	case st.KeepsWhenFull:
 		if r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes {
 			found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s.", st.Name, prose.Size(a.Bytes)).
-				because("Its limits by size and number remove only records that newer ones have replaced.").
+				because("Its limits by size and number remove only records that newer ones have replaced.").do(seeRetention, "stream", "show", st.Name).
 				do("To remove records, which cannot be undone:", "stream", "purge", st.Name, "--subject", "FILTER")
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
@@ -191,7 +179,8 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Activity != nil }); i >= 0 {
 			f.because("So each partition can have up to %s more.", prose.Size(s.Nodes[i].Activity.SegmentBytes))
 		}
-		f.do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
+		f.do(seeRetention, "stream", "show", st.Name).
+			do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
 	}
 }
 

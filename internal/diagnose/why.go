@@ -44,7 +44,10 @@ func (s *Snapshot) examine(t Target) *Report {
 	}
 	s.examineShared(found)
 	s.examineQuotas(found)
-	s.examineRefusals(found)
+	s.examineBackground(found)
+	s.examineCredentials(found, t)
+	s.examineRefusals(found, t)
+	r.Checked = append(r.Checked, "failures: refused clients, expiring tokens, redeliveries, dropped records, rebalances, restarts and background tasks")
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
 	return r
 }
@@ -61,8 +64,12 @@ func (s *Snapshot) whyCluster(r *Report) {
 	for _, st := range s.Streams {
 		s.examineStream(&r.Findings, st, false)
 	}
+	s.examineNodeFailures(&r.Findings, s.Nodes)
+	s.examineReplication(&r.Findings, s.Streams)
 	examineMoves(&r.Findings, s.Streams)
+	s.examineCopying(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
+	s.examineUncommitted(&r.Findings)
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
@@ -75,6 +82,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 func (s *Snapshot) whyNode(r *Report, n *Node) {
 	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node take publishes"})
 	s.examineNode(&r.Findings, n)
+	s.examineNodeFailures(&r.Findings, []*Node{n})
 	s.examineOutages(&r.Findings, slices.DeleteFunc(slices.Clone(s.Streams), func(st *Stream) bool { return !slices.Contains(st.Activity.Nodes, n.Id) }))
 	if st := s.Named[n.Activity.GetLargestStream()]; st != nil {
 		s.examineRetention(&r.Findings, st)
@@ -152,11 +160,15 @@ func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 
 // examineStreams examines streams that the user has asked about, and their nodes.
 func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
+	var nodes []*Node
 	for _, n := range s.Nodes {
 		if slices.ContainsFunc(streams, func(st *Stream) bool { return slices.Contains(st.Activity.Nodes, n.Id) }) {
 			s.examineNode(found, n)
+			nodes = append(nodes, n)
 		}
 	}
+	s.examineNodeFailures(found, nodes)
+	s.examineReplication(found, streams)
 	for _, st := range streams {
 		s.examineStream(found, st, true)
 		examineArrivals(found, st)

@@ -27,12 +27,13 @@ type Guard struct {
 	access       atomic.Pointer[Rules]
 	current      atomic.Bool // the catalog has been up to date since the node started
 	watched      watched
+	used         used
 	Audit        *Audit
 }
 
 // New returns the Guard of a node. It starts nothing.
 func New(nodeEnv *env.Env) *Guard {
-	return &Guard{Env: nodeEnv}
+	return &Guard{Env: nodeEnv, used: used{all: make(map[credentialID]*use)}}
 }
 
 // Rules is who may do what, as the catalog said at one time. It never changes.

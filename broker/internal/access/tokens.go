@@ -21,11 +21,19 @@ var ErrToken = &wire.Error{Code: wire.CodeAuth, Message: "this token is not vali
 
 // Token returns the token that credentials prove (creds.Token.Credentials). node says whether a node wants to join with it.
 func (gd *Guard) Token(credentials string, node bool) (*cluster.Token, error) {
+	return usable(gd.proven(credentials), node)
+}
+
+// proven returns the token that credentials prove, also if it has expired; nil if there is none.
+func (gd *Guard) proven(credentials string) *cluster.Token {
 	given, err := creds.ParseCredentials(credentials)
 	if err != nil {
-		return nil, ErrToken
+		return nil
 	}
-	t := gd.Catalog.State().CurrentAccess().Verify(given, time.Time{}) // an expired token has an error of its own
+	return gd.Catalog.State().CurrentAccess().Verify(given, time.Time{})
+}
+
+func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
 	switch {
 	case t == nil:
 		return nil, ErrToken
@@ -55,8 +63,11 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 	if err := gd.Revoked(id); err != nil {
 		return err
 	}
-	t, err := gd.Token(credentials, false)
-	if err != nil {
+	t := gd.proven(credentials)
+	if t != nil && !t.Node {
+		gd.noteToken(id, t)
+	}
+	if _, err := usable(t, false); err != nil {
 		return err
 	}
 	id.Name, id.Method, id.Token, id.Expires = t.Name, "token", t.ID, time.Time{}

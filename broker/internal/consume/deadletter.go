@@ -79,6 +79,7 @@ func (g *group) publishDeadLetters() {
 				g.retryDeadLetters()
 				return
 			}
+			g.countDead(subject, d)
 			a.mu.Lock()
 			if !g.ended {
 				g.queue.Buried(d.Offset, &a.commands)

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -127,6 +128,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		Of(p).lookAtLeft(states, &forOldest)
 		all = append(append(all, states...), idle...)
 	}
+	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.Partition == nil { // an operator has dealt with them
+		cs.Failures.Forget(func(f *diagnose.Cause) bool { return f.Consumer == c.Name && slices.Contains(c.Streams, f.Stream) })
+	}
 	return all, nil
 }
 
@@ -171,6 +175,7 @@ func (a *Partition) States(name string) []State {
 func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
 	p := a.part
 	start, high, bounds := uint64(p.Raft.LogStart()), uint64(p.Raft.HighWatermark()), p.Raft.Log().Bounds()
+	size := p.Bytes()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range choose() {
@@ -185,8 +190,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			s.failure = &f
 		}
 		s.Rejoining = c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
-		if records := p.Span(uint64(bounds.Start), uint64(bounds.End)); records > 0 {
-			s.Bytes = uint64(float64(bounds.Bytes) * float64(s.unacked()) / float64(records))
+		if records := p.Span(min(start, uint64(bounds.Start)), uint64(bounds.End)); records > 0 {
+			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
 		if g := a.groups[c.Name]; g != nil {
 			for _, m := range g.members {

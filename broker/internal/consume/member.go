@@ -232,6 +232,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 	g.partition.flushLocked()
 	if g.owner == m {
 		g.owner = nil
+		g.countExitLocked(m, lost)
 	}
 	switch {
 	case len(g.members) == 0:

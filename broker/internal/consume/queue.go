@@ -295,6 +295,7 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 	if w, p.taken = g.queue.Take(r, now, p.taken[:0]); w == nil {
 		return nil
 	}
+	g.countRedeliveriesLocked(p.taken)
 	return m
 }
 

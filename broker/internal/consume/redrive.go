@@ -104,6 +104,9 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 			return out
 		}
 	}
+	if !r.Check && r.Reason == "" && r.Subject == "" && out.Published < r.Count {
+		cs.forgetDeadLetters(r)
+	}
 	return out
 }
 

@@ -23,6 +23,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -48,6 +49,8 @@ type Coordinator struct {
 	// Changed reports that the next coordinator needs a new result of Save for this name. The caller stores that before
 	// it passes on the answer of a Join, Sync or Commit.
 	Changed func(name string)
+	// Left reports a member that has left, or is lost because it has timed out, and how many others stay.
+	Left func(name, member string, lost bool, others int)
 
 	groups map[string]*group   // by key
 	named  map[string][]*group // by name, the oldest first
@@ -60,6 +63,7 @@ func New(budget *memory.Budget, unique func() string) *Coordinator {
 	return &Coordinator{
 		Count:   func(string, bool) (func(), error) { return func() {}, nil },
 		Changed: func(string) {},
+		Left:    func(string, string, bool, int) {},
 		groups:  make(map[string]*group), named: make(map[string][]*group),
 		memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique,
 	}
@@ -140,15 +144,22 @@ func (c *Coordinator) Leave(now time.Time, r Ref) error {
 	}
 	m, err := g.find(r.Member, r.Instance)
 	if err == nil {
-		g.remove(now, m)
+		c.remove(now, g, m, false)
 	}
 	return err
+}
+
+func (c *Coordinator) remove(now time.Time, g *group, m *member, lost bool) {
+	g.remove(now, m)
+	c.Left(nameOf(g.key), strings.TrimSpace(m.request.ClientID+" at "+m.request.Host), lost, len(g.members))
 }
 
 // Tick ends what has taken too long. The interval of its calls is the precision of all timeouts.
 func (c *Coordinator) Tick(now time.Time) {
 	for _, g := range c.groups {
-		g.expire(now)
+		for _, m := range g.expire(now) {
+			c.remove(now, g, m, true)
+		}
 		c.advance(now, g)
 	}
 }

@@ -140,15 +140,14 @@ func (m *member) interrupt(err error) {
 	m.joining, m.syncing = nil, nil
 }
 
-// expire removes the members that have been silent for their session, or have missed the deadline. A static member that does not join in time stays for
+// expire drops old invitations, and returns the members that have been silent for their session, or have missed the deadline. A static member that does not join in time stays for
 // its session: its program may be restarting.
-func (g *group) expire(now time.Time) {
+func (g *group) expire(now time.Time) (gone []*member) {
 	for id, i := range g.invited {
 		if !now.Before(i.until) {
 			g.dropInvited(id)
 		}
 	}
-	var gone []*member
 	for _, m := range g.members {
 		owes, session := !m.synced, m.request.Session
 		if g.state == PreparingRebalance {
@@ -160,9 +159,7 @@ func (g *group) expire(now time.Time) {
 			gone = append(gone, m)
 		}
 	}
-	for _, m := range gone {
-		g.remove(now, m)
-	}
+	return gone
 }
 
 // rebalance has all members join again.

@@ -19,6 +19,7 @@ import (
 // Disk is the data directory of a node, and what its logs share.
 type Disk struct {
 	*env.Env
+	Restarts Restarts
 
 	Data          *Dir
 	LogFiles      *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -60,6 +61,9 @@ const tickEvery = 50 * time.Millisecond
 func (en *Engine) newCoordinator() *coordinator.Coordinator {
 	all := coordinator.New(&en.Memory.State, rand.Text)
 	all.Changed = func(name string) { en.groups.tenure.changed(name) }
+	all.Left = func(name, member string, lost bool, others int) {
+		en.Failures.Add(failures.Exit(0, name, member, lost, others))
+	}
 	all.Count = func(owner string, restored bool) (func(), error) {
 		meter := en.Usage.Meter(owner)
 		if restored {

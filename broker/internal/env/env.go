@@ -9,12 +9,14 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -31,6 +33,8 @@ type Env struct {
 	Log      *zap.Logger
 	Metrics  *telemetry.Metrics
 	Tracer   *telemetry.Tracer // nil: nothing is traced
+
+	Failures failures.Book
 
 	// Who the node is.
 	Identity  Identity
@@ -73,6 +77,9 @@ type Env struct {
 func New(ctx context.Context, host sys.Host, cfg Config, built string) *Env {
 	env := &Env{Ctx: ctx, Host: host, Built: built, Log: cfg.Logger, Memory: memory.New(cfg.MemoryLimit), CatalogOpen: make(chan struct{}), failureCh: make(chan struct{})}
 	env.Configure(cfg)
+	env.Memory.Exhausted = func(budget, purpose string) {
+		env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: budget}, Words: purpose})
+	}
 	return env
 }
 

@@ -2,11 +2,15 @@ package env
 
 import (
 	"errors"
+	"fmt"
 	"runtime/debug"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // Tasks are goroutines that the end of the node waits for. The zero value is ready. With a bare sync.WaitGroup, Go must not be called while
@@ -106,5 +110,13 @@ func (env *Env) Pace(rate int64) func(bytes int64) error {
 	return func(bytes int64) error {
 		env.Pause(time.Duration(bytes) * time.Second / time.Duration(rate))
 		return env.Ctx.Err()
+	}
+}
+
+// TaskFailed counts a failed attempt of a background task that the node will repeat. task is one of a few names.
+func (env *Env) TaskFailed(task string, st *cluster.Stream, err error) {
+	if env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Background, Reason: task, Stream: st.ID},
+		Words: fmt.Sprintf("stream %s: %v", st.Name, err)}) {
+		env.Log.Warn("a background task has failed; the node will try again", zap.String("task", task), zap.String("stream", st.Name), zap.Error(err))
 	}
 }

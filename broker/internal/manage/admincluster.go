@@ -24,12 +24,6 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
 		s.Reached = mg.reachedQuotas()
 	}
-	s.Refusals = mg.Clients.Refusals.Recent(time.Now())
-	for _, r := range mg.Clients.MissingTopics.Recent(time.Now()) {
-		if mg.Catalog.State().Stream(r.MissingTopic) == nil {
-			s.Refusals = append(s.Refusals, r)
-		}
-	}
 	s.Reaches = []uint64{mg.Identity.Node}
 	for _, l := range mg.peers.Links() {
 		if l.Up {
@@ -63,6 +57,10 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s.Freeing = mg.placer.Freeing() // after the list of replicas
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
+		s.Failures, s.Restarts = mg.Failures.Recent(), mg.disk.Restarts.Recent()
+		if mg.Certs != nil {
+			s.Credentials = mg.guard.InUse()
+		}
 	}
 	return s
 }

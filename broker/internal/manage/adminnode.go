@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -54,8 +55,8 @@ func (a *adminNode) Cluster() (admin.Cluster, error) {
 	return adminCluster{a.manager.placer, a.manager}, nil
 }
 
-func (a *adminNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
-	return a.manager.Memory, &a.manager.Clients, &a.manager.Usage
+func (a *adminNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
+	return a.manager.Memory, &a.manager.Clients, &a.manager.Usage, &a.manager.Failures
 }
 
 func (a *adminNode) Outlook(ctx context.Context) (*outlook.Cluster, error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -185,6 +186,7 @@ func (ps *Peers) linked(l raft.Link) {
 	ps.detector.linked(l)
 	ps.gossip.linked(l)
 	if !l.Up {
+		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
 		ps.OnLost(ps.AddressOfServer(l.To))
 	}
 }

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -58,12 +59,12 @@ func (pl *Placer) leave(stream uint64) {
 			err = pl.disk.Erase() // after a purge, nobody would look for the records here
 		}
 		if err != nil {
-			log.Error("the data of a replica that has moved could not be removed; the node will try again", zap.Error(err))
+			pl.TaskFailed("replica_move", st, fmt.Errorf("removing the old replica: %w", err))
 			continue
 		}
 		if err := pl.Catalog.ReplicaRemoved(ctx, group); err != nil {
 			if pl.Ctx.Err() == nil {
-				log.Warn("the data of a replica that has moved was removed, but the catalog could not note that; the node will try again", zap.Error(err))
+				pl.TaskFailed("replica_move", st, fmt.Errorf("updating the catalog: %w", err))
 			}
 			continue
 		}

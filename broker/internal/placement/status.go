@@ -35,7 +35,9 @@ type NodeStatus struct {
 	DiskFloor    uint64                 `json:"disk_floor,omitempty"`
 	Certificates []diagnose.Certificate `json:"certificates,omitempty"`
 	Reached      []diagnose.Reached     `json:"reached,omitempty"`
-	Refusals     []diagnose.Refusal     `json:"refusals,omitempty"`
+	Failures     []diagnose.Failure     `json:"failures,omitempty"`
+	Restarts     []diagnose.Restart     `json:"restarts,omitempty"`
+	Credentials  []diagnose.Credential  `json:"credentials,omitempty"`
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 

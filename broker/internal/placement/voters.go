@@ -129,14 +129,13 @@ func (pl *Placer) changeMembers(p *replica.Partition) {
 // change changes the members of a partition's group, one after the other, as long as this node leads it and they get closer to what they
 // shall be. Otherwise it returns, so that another partition has its turn.
 func (pl *Placer) change(p *replica.Partition) {
-	log := pl.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	for pl.Ctx.Err() == nil && !p.Gone.Load() {
 		done, err := pl.changeOnce(p)
 		switch {
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, cluster.ErrChanged), errors.Is(err, cluster.ErrUnknownStream):
 			return // the next leader goes on, or there is another target by now
 		case err != nil && pl.Ctx.Err() == nil:
-			log.Warn("the replicas of a partition could not be changed; the node will try again", zap.Error(err))
+			pl.TaskFailed("replica_move", p.Stream(), err)
 			pl.Pause(time.Second)
 			return
 		case done:

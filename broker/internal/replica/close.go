@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -75,23 +76,22 @@ func (rs *Replicas) stopStream(st *cluster.Stream, remove bool) {
 		group := st.Partitions[i].Group
 		if err := rs.disk.RemoveLog(disk.PartitionDir(group), group); err != nil {
 			left.Store(true)
-			rs.Log.Error("the data of a purged stream could not be removed; the node will try again",
-				zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group), zap.Error(err))
+			rs.TaskFailed("purge", st, err)
 		}
 	})
 	if left.Load() {
 		return
 	}
 	if err := rs.removeTiers(st); err != nil && rs.Ctx.Err() == nil {
-		rs.Log.Error("the records of a purged stream could not be removed from the object store; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		rs.TaskFailed("purge", st, fmt.Errorf("deleting from object storage: %w", err))
 		return
 	}
 	if err := rs.disk.Erase(); err != nil { // retention has recycled some of its segments before
-		rs.Log.Error("the data of a purged stream could not be removed from recycled files; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		rs.TaskFailed("purge", st, fmt.Errorf("clearing recycled files: %w", err))
 		return
 	}
 	if err := rs.Catalog.StreamRemoved(rs.Ctx, st.ID); err != nil && rs.Ctx.Err() == nil {
-		rs.Log.Warn("the data of a purged stream was removed, but the catalog could not note that; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		rs.TaskFailed("purge", st, fmt.Errorf("updating the catalog: %w", err))
 	}
 }
 

@@ -52,7 +52,7 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 	}
 	err = rs.startPartitions(ctx, streamParallel, now)
 	if err != nil && env.ToWire(err) == nil && now.Replicas > 2 {
-		rs.logFailedStart(st, err)
+		rs.TaskFailed("replica_start", st, err)
 		return nil
 	}
 	return err
@@ -87,7 +87,7 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	for _, st := range streams {
 		numbers, fresh := rs.closedPartitions(st)
 		if len(fresh) > 0 && st.Replicas > 1 && !rs.disk.State().RoomForLogs(newLogs+len(fresh), rs.Config().SegmentBytes) {
-			rs.logFailedStart(st, errNoRoomForLogs)
+			rs.TaskFailed("replica_start", st, errNoRoomForLogs)
 			fresh = nil
 		}
 		newLogs += len(fresh)
@@ -322,12 +322,8 @@ func (rs *Replicas) tryStart(st *cluster.Stream) {
 	ctx, cancel := context.WithTimeout(rs.Ctx, env.RequestTimeout)
 	defer cancel()
 	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
-		rs.logFailedStart(st, err)
+		rs.TaskFailed("replica_start", st, err)
 	}
-}
-
-func (rs *Replicas) logFailedStart(st *cluster.Stream, err error) {
-	rs.Log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
 }
 
 // Revive starts the partitions of an undeleted stream. The node stays ready meanwhile.

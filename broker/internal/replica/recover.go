@@ -104,7 +104,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 	}
 	if st = rs.confirmed(ctx, stream); st != nil && len(numbers) > 0 {
 		if err := rs.startPartitions(ctx, streamParallel, st); err != nil {
-			rs.logFailedStart(st, err)
+			rs.TaskFailed("replica_start", st, err)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	err := rs.expireBefore(p, now)
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-		rs.Log.Warn("expired records could not be removed; the node will try again", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		rs.TaskFailed("expiry", p.Stream(), err)
 	}
 }
 

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -45,7 +43,7 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 		return nil
 	case err != nil:
 		p.NoteDamage(err)
-		rs.Log.Warn("records could not be erased; the node will try again", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		rs.TaskFailed("erasure", p.Stream(), err)
 		e.Wait(err.Error())
 		return nil
 	case !settled || p.Raft.Log().Leaving() > 0:

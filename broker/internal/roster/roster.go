@@ -17,9 +17,6 @@ import (
 type Roster struct {
 	mu      sync.Mutex         // guards clients. Event loops take it, so it is held only to change or copy the map
 	clients map[string]*Client // by key
-
-	Refusals      Refusals
-	MissingTopics Refusals // separate, so that many of them do not displace the other refusals
 }
 
 // Disconnected is the last error of a client that an operator disconnects.

@@ -3,8 +3,6 @@ package upkeep
 import (
 	"errors"
 
-	"go.uber.org/zap"
-
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -20,8 +18,7 @@ func (jb *Jobs) BoundBookkeeping() {
 				return
 			}
 			if err != nil && p.NoteDamage(err) == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrNotFound) {
-				jb.Log.Warn("old commits and acks could not be removed from the log; the node will try again",
-					zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+				jb.TaskFailed("commit_cleanup", p.Stream(), err)
 			}
 		}
 	}

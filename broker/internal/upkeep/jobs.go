@@ -156,7 +156,7 @@ func (jb *Jobs) purgeDeleted(over func(*cluster.Stream) bool) {
 		_, err := jb.Catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
 		cancel()
 		if err != nil && jb.Ctx.Err() == nil {
-			jb.Log.Warn("a deleted stream could not be purged", zap.String("stream", st.Name), zap.Error(err))
+			jb.TaskFailed("purge", st, err)
 		}
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
@@ -77,7 +75,7 @@ func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
 func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
 	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
-		jb.Log.Warn("retention failed", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		jb.TaskFailed("retention", p.Stream(), err)
 	}
 }
 

@@ -3,11 +3,10 @@ package upkeep
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -55,6 +54,7 @@ func (jb *Jobs) SweepErasures() {
 		}
 		var swept []func()
 		for _, p := range parts {
+			jb.Failures.Unquote(p.Stream().ID)
 			if done := jb.replicas.SweepPartition(p); done != nil {
 				swept = append(swept, done)
 			}
@@ -68,7 +68,7 @@ func (jb *Jobs) SweepErasures() {
 		}
 		if err != nil {
 			if jb.Ctx.Err() == nil {
-				jb.Log.Warn("erased records could not be removed from recycled files or the write-ahead log; the node will try again", zap.Error(err))
+				jb.TaskFailed("erasure", parts[0].Stream(), fmt.Errorf("clearing recycled files and the write-ahead log: %w", err))
 			}
 			for _, p := range parts {
 				p.Erasures.Wait(err.Error())
@@ -92,7 +92,7 @@ func (jb *Jobs) EndErasures() {
 			}
 			p.RemindFollowers()
 			if err := errors.Join(p.CollectRemoved(jb.Config().Clock()), jb.endIn(p)); err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-				jb.Log.Warn("the beginning or the end of an erasure could not be stored; the node will try again", zap.String("stream", p.Stream().Name), zap.Error(err))
+				jb.TaskFailed("erasure", p.Stream(), err)
 			}
 		}
 	})
@@ -102,13 +102,13 @@ func (jb *Jobs) EndErasures() {
 // was far behind. If all are clean in both rounds and none has got records in between, all were clean at the same time. After that, there is
 // no replica from which the records could come back.
 func (jb *Jobs) endIn(p *replica.Partition) error {
-	if len(jb.replicas.ErasuresHere(p).Clean) == 0 {
+	if here := jb.replicas.ErasuresHere(p); len(here.Clean)+len(here.Waiting) == 0 {
 		return nil
 	}
 	first := jb.erasuresOfAll(jb.Ctx, p)
 	clean := cleanIn(first)
 	if len(clean) == 0 {
-		return nil
+		return jb.overdue(p, first)
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
 	defer cancel()
@@ -126,6 +126,21 @@ func (jb *Jobs) endIn(p *replica.Partition) error {
 		}
 		if err := p.Raft.ControlToFree(erase.End(id)); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// erasurePatience is how long an erasure may wait for a node that does not answer, before that counts as a failure.
+const erasurePatience = time.Minute
+
+// overdue returns an error if an erasure has long been waiting for a node.
+func (jb *Jobs) overdue(p *replica.Partition, replicas map[raft.ServerID]*replica.ErasureProgress) error {
+	for _, e := range p.Erasures.All() {
+		for server, r := range replicas {
+			if r == nil && jb.Config().Clock().Sub(time.UnixMilli(e.Began)) >= erasurePatience {
+				return fmt.Errorf("node %d does not answer, and may still have the records on its disk", jb.NodeOf(server))
+			}
 		}
 	}
 	return nil

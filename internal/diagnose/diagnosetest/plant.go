@@ -122,6 +122,8 @@ func setValue(v reflect.Value, value string, now time.Time) {
 		v.Set(reflect.ValueOf(timestamppb.New(now.Add(must(time.ParseDuration(value))))))
 	case time.Time:
 		v.Set(reflect.ValueOf(now.Add(must(time.ParseDuration(value)))))
+	case time.Duration:
+		v.SetInt(int64(must(time.ParseDuration(value))))
 	case []byte:
 		v.SetBytes([]byte(must(strconv.Unquote(value))))
 	default:

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -92,4 +94,13 @@ func (g *Gate) internal(what, method string, details ...zap.Field) error {
 	ref := fmt.Sprintf("%08x", rand.Uint32())
 	g.log.Error(what, append(details, zap.String("reference", ref), zap.String("method", method))...)
 	return &RequestError{Err: errors.New("the node failed; its log says more"), Details: map[string]string{"reference": ref}}
+}
+
+// Refused counts an error that a client gets. The console is no client.
+func (g *Gate) Refused(c *Call, reason, words string) {
+	if c.Conn.Door != "" {
+		id := c.Conn.identity()
+		id.Name, _ = g.Claimed(c)
+		g.failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words))
+	}
 }

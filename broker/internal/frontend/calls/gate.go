@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
@@ -32,7 +33,7 @@ type Node interface {
 	// Authorize returns an error if a client may not do something. stream is a name, or "".
 	Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error
 	WireError(err error) *wire.Error // logs internal errors in full
-	Shared() (*memory.Memory, *roster.Roster, *quota.Book)
+	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 }
 
 // Sealed is in each interface that a public package needs of a node. No other module can implement such an interface,
@@ -67,20 +68,21 @@ type Gate struct {
 	CutOff atomic.Bool // the node reaches no leader
 	Memory *memory.Memory
 
-	node    Node
-	log     *zap.Logger
-	metrics Metrics
-	roster  *roster.Roster
-	quotas  *quota.Book
-	lanes   sync.Map // see laneOf
-	ending  context.Context
-	end     context.CancelFunc
+	node     Node
+	log      *zap.Logger
+	metrics  Metrics
+	roster   *roster.Roster
+	quotas   *quota.Book
+	failures *failures.Book
+	lanes    sync.Map // see laneOf
+	ending   context.Context
+	end      context.CancelFunc
 }
 
 // NewGate returns the Gate of a node.
 func NewGate(node Node, log *zap.Logger, metrics Metrics) *Gate {
 	g := &Gate{Lane: newLane(), node: node, log: log, metrics: metrics}
-	g.Memory, g.roster, g.quotas = node.Shared()
+	g.Memory, g.roster, g.quotas, g.failures = node.Shared()
 	g.ending, g.end = context.WithCancel(context.Background())
 	return g
 }

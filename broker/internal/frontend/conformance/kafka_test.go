@@ -153,8 +153,8 @@ func (k *kafkaClient) explain(c *cell, code int16) error {
 	}
 	err, words := kerr.TypedErrorForCode(code), ""
 	for _, n := range c.site.nodes {
-		for _, r := range n.Clients.Refusals.Recent(time.Now()) {
-			if r.Name == k.id && r.Code == err.Message {
+		for _, r := range n.Failures.Recent() {
+			if r.Client == k.id && r.Code == err.Message {
 				words += r.Words
 			}
 		}

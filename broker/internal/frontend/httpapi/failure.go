@@ -72,6 +72,7 @@ func (x *exchange) failureOf(err error) *failure {
 }
 
 func (x *exchange) fail(f *failure) {
+	x.gate.Refused(&x.from, f.Reason, f.Message)
 	h := x.w.Header()
 	if f.retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(f.retryAfter))

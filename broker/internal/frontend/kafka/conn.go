@@ -229,13 +229,12 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 	return frame
 }
 
-// refuse returns the number of a code. Many responses have no field for words, so it keeps them for `tidewire why`, and logs them once a
-// minute for each client and code.
+// refuse counts a refusal, and returns the number of its code. Many responses have no field for words, so it logs them
+// once a minute for each client and code.
 func (c *conn) refuse(code *kerr.Error, words string) int16 {
-	name, words := creds.HideTokens(c.clientID), creds.HideTokens(words)
-	if c.door.Clients.Refusals.Add(roster.Kafka, &c.id, name, code.Message, words, time.Now()) {
-		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", name), zap.Stringer("client", c.id.Remote),
-			zap.String("code", code.Message), zap.String("why", words))
+	if c.door.Failures.Add(c.refusal(code, words)) {
+		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
+			zap.String("code", code.Message), zap.String("why", creds.HideTokens(words)))
 	}
 	return code.Code
 }

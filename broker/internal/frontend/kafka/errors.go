@@ -7,6 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -49,6 +52,31 @@ var codes = map[wire.Code]*kerr.Error{
 	wire.CodeProducerExpired: kerr.UnknownProducerID,
 	wire.CodeProducerFenced:  kerr.InvalidProducerEpoch,
 	wire.CodeOffsetRange:     kerr.OffsetOutOfRange,
+}
+
+// reasons has the codes of the node under which refusals are counted, so that all protocols use the same ones.
+var reasons = map[*kerr.Error]wire.Code{
+	kerr.SaslAuthenticationFailed:   wire.CodeAuth,
+	kerr.TopicAuthorizationFailed:   wire.CodeDenied,
+	kerr.GroupAuthorizationFailed:   wire.CodeDenied,
+	kerr.ClusterAuthorizationFailed: wire.CodeDenied,
+	kerr.MessageTooLarge:            wire.CodeTooLarge,
+	kerr.UnknownTopicOrPartition:    wire.CodeUnknownStream,
+	kerr.KafkaStorageError:          wire.CodeOverloaded,
+	kerr.BrokerNotAvailable:         wire.CodeOverloaded,
+	kerr.CoordinatorNotAvailable:    wire.CodeOverloaded,
+	kerr.CoordinatorLoadInProgress:  wire.CodeOverloaded,
+	kerr.UnknownServerError:         wire.CodeInternal,
+}
+
+// refusal describes an error that the client gets.
+func (c *conn) refusal(code *kerr.Error, words string) diagnose.Failure {
+	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, words)
+	if reason, has := reasons[code]; has {
+		f.Reason = reason.String()
+	}
+	f.Code = code.Message
+	return f
 }
 
 // mostMessage limits the bytes of an error message, which may quote a request. A Kafka string has at most 32,767.

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"errors"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.uber.org/zap"
@@ -33,7 +32,8 @@ func (f *finder) createOnDemand(topic string, missing error) (*cluster.Stream, e
 func (c *conn) reportMissing(topic string) {
 	name, topic := creds.HideTokens(c.clientID), creds.HideTokens(topic)
 	why := "Topic " + topic + " does not exist, and the node creates topics on demand only with kafka.auto-create."
-	if c.door.Clients.MissingTopics.AddMissingTopic(&c.id, name, topic, why, time.Now()) {
+	f := c.refusal(kerr.UnknownTopicOrPartition, why)
+	if f.Topic = topic; c.door.Failures.Add(f) {
 		c.door.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",
 			zap.String("topic", topic), zap.String("client_id", name), zap.Stringer("client", c.id.Remote))
 	}

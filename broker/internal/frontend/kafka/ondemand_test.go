@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -72,7 +72,9 @@ func TestUserSeesOnlyItsOwnMissingTopics(t *testing.T) {
 	n := nodetest.StartSecure(t, ca, withDoor)
 	nodetest.AddRules(t, n, nodetest.Allow("shop", auth.RightPublish, "shop.>"))
 	for _, user := range []string{"shop", "pay"} {
-		n.Clients.MissingTopics.AddMissingTopic(&auth.Identity{Name: user}, "app", user+".logs", "", time.Now())
+		f := failures.Refusal("kafka", &auth.Identity{Name: user}, "app", "UNKNOWN_STREAM", "")
+		f.Topic = user + ".logs"
+		n.Failures.Add(f)
 	}
 	certs, err := creds.Open(ca.Client("shop"), creds.Client)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -131,6 +132,9 @@ func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
 // drop ends the connection without an error, as the client does not read.
 func (s *session) drop(why env.CloseReason, say string) {
 	s.countClosure(why)
+	if why != env.ClosedVanished {
+		s.countRefusal(diagnose.ReasonSlowReader, say)
+	}
 	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
 	s.hangUp()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
@@ -337,8 +338,18 @@ func (s *session) frame(f wire.Frame) error {
 	return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("a client must not send %s", f.Op)}
 }
 
-// wireError returns the error that this client gets. Call it once for an error, before encoding it.
-func (s *session) wireError(err error) *wire.Error { return s.server.WireErrorFor(s.side, err) }
+// wireError returns the error that this client gets, and counts it. Call it once for an error, before encoding it.
+func (s *session) wireError(err error) *wire.Error {
+	we := s.server.WireErrorFor(s.side, err)
+	s.countRefusal(we.Code.String(), we.Message)
+	return we
+}
+
+func (s *session) countRefusal(reason, words string) {
+	if !s.gateway {
+		s.server.Failures.Add(failures.Refusal(roster.Native, &s.identity, s.client.Name(), reason, words))
+	}
+}
 
 // refuse answers with an error.
 func (s *session) refuse(corr uint32, err error) {

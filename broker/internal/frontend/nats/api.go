@@ -184,6 +184,7 @@ func (q *call) respond(result any, err error) {
 		if q.leftWith(e) {
 			return
 		}
+		q.refusedWith(strings.Join(append([]string{q.function.name}, q.args...), " "), err)
 		result = jsapi.Failure{Error: e}
 		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
 	}

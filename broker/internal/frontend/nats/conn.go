@@ -14,12 +14,14 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
@@ -234,6 +236,11 @@ func (c *conn) do(o *protocol.Operation) error {
 
 // violates tells the client that it may not use a subject.
 func (c *conn) violates(what, subject string, err error) {
+	c.refusedWith(what, err)
+	c.sayViolation(what, subject, err)
+}
+
+func (c *conn) sayViolation(what, subject string, err error) {
 	if c.route == nil {
 		c.say(protocol.Violation(what+` to "`+subject+`"`, err.Error()))
 	}
@@ -261,6 +268,9 @@ func (c *conn) publish(o *protocol.Operation) {
 			return
 		}
 		if !c.pass(o, o.Reply) && t == nil {
+			if len(o.Reply) > 0 && !protocol.Inbox(o.Subject) {
+				c.refused(diagnose.ReasonNoResponders, fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject))
+			}
 			c.noResponders(o)
 		}
 	}
@@ -337,6 +347,9 @@ func (c *conn) fatal(err error) {
 	if !ok {
 		text = protocol.Error(err.Error())
 	}
+	if c.connected.Load() { // connect counts the others, with their causes
+		c.refused(diagnose.ReasonOther, string(text))
+	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
 	if c.route == nil {
 		c.say("-ERR '" + string(text) + "'\r\n")
@@ -406,6 +419,9 @@ func (c *conn) drop(cause Cause, why string) {
 		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
 	} else {
 		c.server.node.Closed(cause)
+		if cause == ClosedUnread && c.connected.Load() { // enroll may not have returned yet, so the name is left out
+			c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, "", diagnose.ReasonSlowReader, "connection closed: "+why))
+		}
 		c.log.Info("connection closed: " + why)
 	}
 	c.hangUp()

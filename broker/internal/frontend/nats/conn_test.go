@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -43,8 +44,8 @@ type fakeNode struct {
 
 func (n *fakeNode) Publishers() *inside.Pool { return new(inside.Pool) }
 
-func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
-	return memory.New(cmp.Or(n.memory, 1<<30)), new(roster.Roster), new(quota.Book)
+func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
+	return memory.New(cmp.Or(n.memory, 1<<30)), new(roster.Roster), new(quota.Book), new(failures.Book)
 }
 func (n *fakeNode) Announced() (_, _, _ string) { return "", "", "" }
 func (n *fakeNode) Outside(net.Addr) bool       { return false }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -20,7 +21,7 @@ import (
 type Node interface {
 	discovery.Node
 	// Shared returns what the server shares with the other front ends. The server calls it once.
-	Shared() (*memory.Memory, *roster.Roster, *quota.Book)
+	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 	// Limits returns the limits that hold at present.
 	Limits() Limits
 	// Unsent tells the node that more bytes wait for clients, or fewer, and returns how many may wait for one of them.

@@ -362,13 +362,14 @@ func (p *publication) refuse(err error) {
 	if p.conn.leftWith(e) {
 		return
 	}
+	p.conn.refusedWith("Publish to stream "+p.target.stream.Name, err)
 	_, usual := errors.AsType[*jsapi.Error](err)
 	if !errors.Is(err, client.ErrUnknownOutcome) {
 		p.notStored(usual) // such an error comes while store runs, or after keep
 	}
 	if p.reply == "" {
 		if !usual || err == p.target.refuse {
-			p.conn.violates("Publish", p.Subject, e)
+			p.conn.sayViolation("Publish", p.Subject, e)
 		}
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // pull is a client that waits for records of a consumer.
@@ -183,6 +184,9 @@ func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
 	if !k.stream.server.router.deliver(m) {
 		k.giveBack(r)
 		return false
+	}
+	if why, again := k.ledger.Redelivery(r.offset); again {
+		k.failed(diagnose.Redelivered, why)
 	}
 	k.ledger.Hand(r.offset, now) // if the message is lost on its way, it comes again
 	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)

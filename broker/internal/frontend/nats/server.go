@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
@@ -21,21 +22,23 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Server serves the clients of one node.
 type Server struct {
-	node   Node
-	log    *zap.Logger
-	name   string // of the node
-	ctx    context.Context
-	cancel context.CancelFunc
-	ids    atomic.Uint64
-	cutOff atomic.Bool // see SetCutOff
-	router router
-	roster *roster.Roster
-	usage  *quota.Book
-	done   sync.WaitGroup
+	node     Node
+	log      *zap.Logger
+	name     string // of the node
+	ctx      context.Context
+	cancel   context.CancelFunc
+	ids      atomic.Uint64
+	cutOff   atomic.Bool // see SetCutOff
+	router   router
+	roster   *roster.Roster
+	usage    *quota.Book
+	failures *failures.Book
+	done     sync.WaitGroup
 
 	memory   *memory.Memory
 	resuming *memory.Account // stored consumers that wait for their start
@@ -62,7 +65,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
-	s.memory, s.roster, s.usage = node.Shared()
+	s.memory, s.roster, s.usage, s.failures = node.Shared()
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers = node.Publishers()
@@ -154,6 +157,7 @@ func (c *conn) connect(given []byte) error {
 		c.deciding.Lock()
 		defer c.deciding.Unlock()
 		if err := c.identify(token); err != nil {
+			c.refusedWith("Connect", err)
 			c.log.Info("a client is not known", zap.Error(err))
 			if later := retriable(err); later != nil { // clients stop reconnecting after errAuthorization
 				return protocol.Error(later.Message)
@@ -163,6 +167,7 @@ func (c *conn) connect(given []byte) error {
 		c.ownAccounts()
 		c.rights = c.server.node.Rights(c.identity)
 		if err := c.countConnection(); err != nil {
+			c.refused(wire.CodeLimit.String(), err.Error())
 			return err
 		}
 	}

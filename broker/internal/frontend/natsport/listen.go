@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
@@ -211,8 +212,8 @@ func (a natsNode) Unserved(more int64) (fits bool) {
 }
 
 // Shared implements nats.Node.
-func (a natsNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book) {
-	return a.np.Memory, &a.np.Clients, &a.np.Usage
+func (a natsNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
+	return a.np.Memory, &a.np.Clients, &a.np.Usage, &a.np.Failures
 }
 
 // Closed implements nats.Node.

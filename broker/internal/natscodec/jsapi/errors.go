@@ -3,6 +3,7 @@ package jsapi
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
@@ -18,6 +19,13 @@ type Error struct {
 }
 
 func (e *Error) Error() string { return e.Description }
+
+// Routine reports whether working applications get the error: they look for something, create it unless it exists,
+// publish with a condition, or wait for a leader.
+func (e *Error) Routine() bool {
+	const unavailable, streamExists, wrongID, wrongLast, consumerExists, wrongLastConstant = 10008, 10058, 10070, 10071, 10148, 10164
+	return e.Code == 404 || slices.Contains([]int{unavailable, streamExists, wrongID, wrongLast, consumerExists, wrongLastConstant}, e.Number)
+}
 
 func Refuse(code, number int, format string, args ...any) *Error {
 	return &Error{code, number, fmt.Sprintf(format, args...)}

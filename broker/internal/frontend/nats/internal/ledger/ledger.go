@@ -227,6 +227,14 @@ func (l *Ledger) Pass(offset uint64, lost bool) {
 	}
 }
 
+// Redelivery reports whether the record of Next was delivered before, and why that has failed.
+func (l *Ledger) Redelivery(offset uint64) (why string, is bool) {
+	if len(l.again) == 0 || l.again[0].offset != offset {
+		return "", false
+	}
+	return l.again[0].why, true
+}
+
 // Hand notes that the record of Next is delivered, with what Missed has returned.
 func (l *Ledger) Hand(offset uint64, now time.Time) {
 	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}

@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// hideFacts takes from the nodes what the viewer may not see. seen has the ids of its streams.
+func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool) {
+	consumers := make(map[string]bool)
+	for _, c := range l.Consumers {
+		consumers[c.Name] = true
+	}
+	own := func(user string) bool { return v.clients || v.user != "" && v.user == user }
+	for _, n := range l.Nodes {
+		n.Credentials = slices.DeleteFunc(n.Credentials, func(c diagnose.Credential) bool { return !own(c.User) })
+		n.Reached = slices.DeleteFunc(n.Reached, func(r diagnose.Reached) bool {
+			return !v.clients && !slices.Contains(auth.Holders(catalog.CurrentAccess().Rules, r.Who), v.user)
+		})
+		n.Failures = slices.DeleteFunc(n.Failures, func(f diagnose.Failure) bool {
+			switch {
+			case f.Kind == diagnose.Refused:
+				return !own(f.User) || f.Topic != "" && catalog.Stream(f.Topic) != nil
+			case f.Kind == diagnose.Background: // its stream may be purged
+				return !v.clients && !seen[f.Stream]
+			case f.Stream != 0:
+				return !seen[f.Stream]
+			}
+			return f.Consumer != "" && !v.clients && !consumers[f.Consumer]
+		})
+		for i := range n.Failures {
+			f := &n.Failures[i]
+			// The reason for a Kafka refusal is written for operators, and may name other users.
+			if f.Filters != nil && !v.reads(f.Filters) || f.Protocol == roster.Kafka && f.Topic == "" && !v.clients {
+				f.Words = ""
+			}
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package consume
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// failure describes a failure of the group's consumer. words is the error of a worker.
+func (g *group) failure(kind, words string) diagnose.Failure {
+	return diagnose.Failure{Words: words, Filters: g.filters,
+		Cause: diagnose.Cause{Kind: kind, Stream: g.partition.part.Stream().ID, Consumer: g.consumer.Name}}
+}
+
+func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
+	count, words := uint64(0), ""
+	for _, d := range taken {
+		if d.Deliveries > 1 {
+			count, words = count+1, cmp.Or(words, g.queue.LastError(d.Offset))
+		}
+	}
+	if count > 0 {
+		f := g.failure(diagnose.Redelivered, words)
+		f.Total = count
+		g.partition.consumers.Failures.Add(f)
+	}
+}
+
+// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one. It may read the disk.
+func (g *group) countDead(subject string, d consumers.Dead) {
+	f := g.failure(diagnose.DeadLettered, d.Reason)
+	if subject == "" {
+		f.Kind = diagnose.Dropped
+		_, _ = g.partition.part.At(d.Offset, func(r *replica.Record) { f.Stored = r.Stored }) // if it fails, a seek would not help
+	}
+	g.partition.consumers.Failures.Add(f)
+}
+
+// countExitLocked counts that the owner of the partition has left.
+func (g *group) countExitLocked(m *Member, lost bool) {
+	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, lost, len(g.members)))
+}
+
+// forgetDeadLetters ends the finding about the dead letters of a queue.
+func (cs *Consumers) forgetDeadLetters(r *admin.Redrive) {
+	streams := cs.Catalog.State().Streams
+	cs.Failures.Forget(func(c *diagnose.Cause) bool {
+		st := streams[c.Stream] // another team may have a queue with this name
+		return c.Kind == diagnose.DeadLettered && c.Consumer == r.Consumer && st != nil &&
+			slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
+	})
+}

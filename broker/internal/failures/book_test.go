@@ -1,0 +1,126 @@
+package failures
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+func denied(user, client, words string) diagnose.Failure {
+	return Refusal("kafka", &auth.Identity{Name: user}, client, "DENIED", words)
+}
+
+func dropped(consumer string, stored int64) diagnose.Failure {
+	return diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Dropped, Stream: 1, Consumer: consumer},
+		Stored: stored, Words: "bad address", Filters: []string{">"}}
+}
+
+// advance moves the virtual clock of synctest.
+func advance(d time.Duration) { <-time.After(d) }
+
+func TestCountsAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Book
+		for i, step := range []struct {
+			after time.Duration
+			log   bool
+		}{{0, true}, {time.Second, false}, {20 * time.Second, false}, {40 * time.Second, true}} {
+			advance(step.after)
+			if log := b.Add(denied("shop", "app", fmt.Sprint("reason ", i))); log != step.log {
+				t.Errorf("step %d logs: %t", i, log)
+			}
+		}
+		advance(10 * time.Second)
+		got := b.Recent()
+		if len(got) != 1 || !slices.Equal(got[0].Counts, []uint64{0, 1, 0, 0, 0, 1, 0, 2}) || got[0].Ago != 10*time.Second || got[0].Words != "reason 3" {
+			t.Errorf("got %+v", got)
+		}
+		advance(diagnose.FailureWindow - 10*time.Second) // the same place in the ring
+		if b.Add(denied("shop", "app", "")); !slices.Equal(b.Recent()[0].Counts, []uint64{1}) {
+			t.Errorf("old counts stay: %+v", b.Recent())
+		}
+		advance(diagnose.FailureWindow)
+		if len(b.Recent()) != 0 || b.Totals()[Labels{diagnose.Refused, "DENIED", "kafka", ""}] != 5 {
+			t.Errorf("later: %+v, %v", b.Recent(), b.Totals())
+		}
+	})
+}
+
+func TestDroppedRecordsStayForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Book
+		for _, stored := range []int64{9, 7, 0, 8} {
+			b.Add(dropped("mailer", stored))
+		}
+		b.Unquote(1)
+		advance(23 * time.Hour)
+		if got := b.Recent(); len(got) != 1 || got[0].Total != 4 || got[0].Stored != 7 || got[0].Words != "" {
+			t.Errorf("got %+v", got)
+		}
+		if advance(time.Hour); len(b.Recent())+len(b.Totals()) != 0 {
+			t.Errorf("after a day: %+v, %v", b.Recent(), b.Totals())
+		}
+	})
+}
+
+func TestRoutineErrorsDoNotCount(t *testing.T) {
+	var b Book
+	for _, reason := range []string{"NOT_LEADER", "KEY_CHANGED", "STREAM_EXISTS", "made up", "UNKNOWN_STREAM"} {
+		b.Add(Refusal("http", new(auth.Identity), "", reason, ""))
+	}
+	if b.StreamsChanged(); len(b.Recent()) != 0 || len(b.Totals()) != 1 {
+		t.Errorf("got %+v, %v", b.Recent(), b.Totals())
+	}
+}
+
+func TestOneUserDisplacesNoOther(t *testing.T) {
+	var b Book
+	b.Add(denied("pay", "app", ""))
+	logged, long := 0, strings.Repeat("€", 1000)
+	for i := range 1000 {
+		if b.Add(denied("shop", fmt.Sprint(i, " ", long), long)) {
+			logged++
+		}
+	}
+	total := uint64(0)
+	for _, f := range b.Recent() {
+		if total += f.Total; len(f.Client) > mostText || len(f.Words) > mostText || !utf8.ValidString(f.Client+f.Words) {
+			t.Errorf("%+v is kept", f)
+		}
+	}
+	if kept := len(b.Recent()); kept != mostOfUser+2 || logged != mostOfUser+1 || total != 1001 {
+		t.Errorf("%d causes with %d refusals are kept, and %d logged", kept, total, logged)
+	}
+}
+
+func TestCausesAndLabelsAreBounded(t *testing.T) {
+	var b Book
+	b.Add(denied("pay", "app", ""))
+	for i := range 1000 {
+		b.Add(dropped(fmt.Sprint(i), 0))
+	}
+	totals := b.Totals()
+	if other := totals[Labels{Kind: diagnose.Dropped, Consumer: otherConsumers}]; other != 1000-mostNamed || len(totals) != mostNamed+2 {
+		t.Errorf("%d series, and %d failures of other consumers", len(totals), other)
+	}
+	if kept := len(b.Recent()); kept != mostCauses+1 {
+		t.Errorf("%d causes are kept", kept)
+	}
+}
+
+func TestTokensAreHidden(t *testing.T) {
+	var b Book
+	token := creds.NewToken(creds.Fingerprint{})
+	b.Add(denied("shop", token.String(), "no stream captures "+token.String()))
+	if got := fmt.Sprint(b.Recent()); strings.Contains(got, token.Secret) {
+		t.Errorf("got %s", got)
+	}
+}

@@ -1,0 +1,35 @@
+package failures
+
+import (
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// refusals has the reasons that count. The other errors are part of normal work, such as a redirect to the leader or a
+// condition that does not hold, or have a finding about their cause.
+var refusals = func() map[string]bool {
+	all := map[string]bool{diagnose.ReasonTLS: true, diagnose.ReasonSlowReader: true, diagnose.ReasonNoResponders: true, diagnose.ReasonOther: true}
+	for _, code := range []wire.Code{
+		wire.CodeInternal, wire.CodeMalformed, wire.CodeTooLarge, wire.CodeUnsupported, wire.CodeAuth, wire.CodeDenied,
+		wire.CodeOverloaded, wire.CodeWrongCluster, wire.CodeUnknownStream, wire.CodeSubjectOverlap, wire.CodeBadName,
+		wire.CodeSubjectMismatch, wire.CodeLimit, wire.CodeBadChecksum, wire.CodeBadBatch, wire.CodeBadSequence,
+		wire.CodeProducerFenced, wire.CodeCredit, wire.CodeConsumerExists, wire.CodeNoDeadLetters,
+	} {
+		all[code.String()] = true
+	}
+	return all
+}()
+
+// Refusal describes an error that a client gets. The front end that sends the error adds it, and a gateway's own
+// session does not, so each counts once. protocol is empty if the client has not said anything yet.
+func Refusal(protocol string, id *auth.Identity, client, reason, words string) diagnose.Failure {
+	return diagnose.Failure{Host: id.Remote.Addr(), Words: words,
+		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: reason, Protocol: protocol, User: id.Name, Client: client}}
+}
+
+// StreamsChanged forgets the requests for unknown streams, because many applications look for a stream before they create it.
+func (b *Book) StreamsChanged() {
+	unknown := wire.CodeUnknownStream.String()
+	b.Forget(func(c *diagnose.Cause) bool { return c.Reason == unknown && c.Topic == "" })
+}

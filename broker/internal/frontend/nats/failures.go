@@ -1,0 +1,53 @@
+package nats
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/importnames"
+)
+
+// refused counts an error that the client gets. Before CONNECT, only the reading goroutine may call it.
+func (c *conn) refused(reason, words string) {
+	if c.route == nil {
+		c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words))
+	}
+}
+
+// refusedWith is refused for an error of the node or of JetStream. what names the request.
+func (c *conn) refusedWith(what string, err error) {
+	reason := diagnose.ReasonOther
+	if own, is := errors.AsType[*jsapi.Error](err); is {
+		if own.Routine() {
+			return
+		}
+	} else if e, is := errors.AsType[*client.Error](err); is {
+		reason = e.Code.String()
+	} else if we := env.ToWire(err); we != nil {
+		reason = we.Code.String()
+	}
+	c.refused(reason, fmt.Sprintf("%s: %v", what, err))
+}
+
+// failed counts a failure of the consumer.
+func (k *consumer) failed(kind, words string) {
+	st := k.stream.log.Stream()
+	k.stream.server.failures.Add(diagnose.Failure{Words: words,
+		Cause: diagnose.Cause{Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name)}})
+}
+
+// giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream stores is its dead letter.
+func (k *consumer) giveUp(e *jsapi.Event, why string, then func()) {
+	if k.stream.server.captures(e) {
+		k.failed(diagnose.DeadLettered, why)
+	} else {
+		k.failed(diagnose.Dropped, why)
+	}
+	k.announce(e, then)
+}

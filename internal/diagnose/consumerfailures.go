@@ -1,0 +1,175 @@
+package diagnose
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const (
+	// A consumer fails if failures are this part of the records that it processes. A few are normal in a busy queue.
+	manyRedelivered = 0.1
+	manyGivenUp     = 0.01
+	// fewDeadLetters get only a note, however slow the queue is.
+	fewDeadLetters = 10
+	// churnSteps is repeatedSteps for members that leave in order, as they do in each deployment.
+	churnSteps = 6
+)
+
+// consumerFailures are the failures of one consumer.
+type consumerFailures struct {
+	redelivered, deadLettered, dropped tally
+
+	exits      tally // of members, for any reason
+	rebalances tally // without the last member that leaves in order, as that of a periodic job does
+	lost       tally
+}
+
+// failing returns the failures of the consumers, by name.
+func (s *Snapshot) failing() map[string]*consumerFailures {
+	if s.byConsumer != nil {
+		return s.byConsumer
+	}
+	s.byConsumer = make(map[string]*consumerFailures)
+	for _, n := range s.Nodes {
+		for i := range n.Failures {
+			f := &n.Failures[i]
+			if f.Consumer == "" {
+				continue
+			}
+			if s.byConsumer[f.Consumer] == nil {
+				s.byConsumer[f.Consumer] = new(consumerFailures)
+			}
+			s.byConsumer[f.Consumer].add(f, n.Id)
+		}
+	}
+	return s.byConsumer
+}
+
+func (c *consumerFailures) add(f *Failure, node uint64) {
+	switch f.Kind {
+	case Redelivered:
+		c.redelivered.add(f, node)
+	case DeadLettered:
+		c.deadLettered.add(f, node)
+	case Dropped:
+		c.dropped.add(f, node)
+	case Rebalanced:
+		if c.exits.add(f, node); f.Reason != LastMemberLeft {
+			c.rebalances.add(f, node)
+		}
+		if f.Reason == MemberLost {
+			c.lost.add(f, node)
+		}
+	}
+}
+
+func (s *Snapshot) failuresOf(c *adminv1.Consumer) *consumerFailures {
+	if found := s.failing()[c.Name]; found != nil {
+		return found
+	}
+	return new(consumerFailures)
+}
+
+// exceeds reports whether the failures are more than a part of what the consumer processes, in the last minute or in the window.
+func (t *tally) exceeds(part float64, c *adminv1.Consumer) bool {
+	return slices.ContainsFunc([]time.Duration{time.Minute, FailureWindow}, func(last time.Duration) bool {
+		return float64(t.within(last)) > part*c.Speed*last.Seconds()
+	})
+}
+
+func (f *Finding) lastError(t *tally) *Finding {
+	if t.Words != "" {
+		f.because("The last error: %q.", t.Words)
+	}
+	return f
+}
+
+// examineGivenUp reports the records that a queue has dropped or dead-lettered.
+func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
+	failures := s.failuresOf(c)
+	if t := &failures.dropped; t.Total > 0 {
+		f := found.add(levelNote, "consumer-dropping", AboutConsumer(c), "Queue %s has dropped %s, last %s ago.", c.Name,
+			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
+			because("Its workers have rejected them or failed on each delivery, and the queue keeps no dead letters.").lastError(t).
+			do("Fix the worker. To keep such records, have it open the queue with a dead-letter subject.")
+		if t.continues() && t.exceeds(manyGivenUp, c) {
+			f.Level = LevelProblem
+		} else if t.Ago < FailureWindow {
+			f.Level = levelWarning
+		}
+		if from, ok := s.rewind(c, t.Stored); ok {
+			f.do("Then redeliver those that the stream still has. This also repeats the acked records since that time:",
+				"consumer", "seek", c.Name, from.UTC().Format(time.RFC3339))
+		}
+	}
+	if t := &failures.deadLettered; t.Total > 0 {
+		f := found.add(levelNote, "consumer-dead-letters", AboutConsumer(c), "Queue %s has dead-lettered %s, last %s ago.", c.Name,
+			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
+			because("Its workers have rejected them or failed on each delivery.").lastError(t).do("Fix the worker.")
+		if (t.continues() || t.within(FailureWindow) >= fewDeadLetters) && t.exceeds(manyGivenUp, c) {
+			f.Level = levelWarning
+		}
+		if c.Queue.GetDeadLetter() != "" { // a NATS consumer has advisories instead
+			f.do("Then publish the dead letters again:", "consumer", "redrive", c.Name)
+		}
+	}
+}
+
+// rewind returns a time to which a seek repeats a record that was stored at ms, and skips none of the backlog.
+func (s *Snapshot) rewind(c *adminv1.Consumer, ms int64) (to time.Time, ok bool) {
+	age := s.Now.Sub(time.UnixMilli(ms))
+	for _, p := range c.PartitionStates {
+		if p.Delayed > 0 || p.Lag.GetRecords() > 0 && p.Lag.Oldest == nil {
+			return to, false
+		}
+		age = max(age, s.storedFor(p))
+	}
+	return s.Now.Add(-age), ms != 0 && c.UnknownPartitions == 0
+}
+
+// examineRetries finds a consumer that makes progress, but only with many redeliveries or rebalances.
+func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
+	failures := s.failuresOf(c)
+	if t := &failures.redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
+		found.add(levelWarning, "consumer-failing", AboutConsumer(c), "Queue %s has had %s %s.", c.Name,
+			prose.Numbered(t.within(FailureWindow), "redelivery", "redeliveries"), t.period()).
+			because("Its workers fail, exit, or take longer than the ack wait. They ack %s.", prose.Rate(c.Speed)).lastError(t).
+			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", c.Name)
+	}
+	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
+		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", c.Name)
+	}
+}
+
+func explainRebalances(found *Findings, t *tally) *Finding {
+	return found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
+		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period()).
+		because("%s Each time, partitions pause and uncommitted records are processed again.", t.lastExit()).
+		do("Look in the logs of its members for crashes, and for pauses longer than the session timeout or poll interval.")
+}
+
+// lastExit says in a sentence how the last member has left a group.
+func (t *tally) lastExit() string {
+	how := " left "
+	if t.Reason == MemberLost {
+		how = " lost its connection or session "
+	}
+	return "Member " + t.Words + how + prose.Roughly(t.Ago) + " ago."
+}
+
+// examineUncommitted finds Kafka groups whose members come and go before their first commit. No partition knows such a group.
+func (s *Snapshot) examineUncommitted(found *Findings) {
+	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
+		failures := s.failing()[name]
+		if s.Unanswered || failures.exits.Stream != 0 || !failures.lost.continues() && !failures.exits.repeats(churnSteps) {
+			continue
+		}
+		if !slices.ContainsFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == name }) {
+			explainRebalances(found, &failures.exits).because("The group has never committed an offset.")
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// The kinds of failures that nodes count. They are label values of tidewire_failures_total.
+const (
+	Refused      = "refused"       // a request or a connection of a client
+	Redelivered  = "redelivered"   // a record of a queue
+	DeadLettered = "dead_lettered" // a record of a queue
+	Dropped      = "dropped"       // a record of a queue without dead letters
+	Rebalanced   = "rebalanced"    // a member has left a consumer group
+	Exhausted    = "exhausted"     // a memory budget, which the reason names
+	Background   = "background"    // an attempt of the task that the reason names
+	LinkLost     = "link_lost"     // the connection to another node
+)
+
+// The reasons of a rebalance.
+const (
+	MemberLost     = "member_lost" // its connection or its session has ended
+	MemberLeft     = "member_left"
+	LastMemberLeft = "last_member_left"
+)
+
+const (
+	// FailureStep is the time that one element of Failure.Counts covers.
+	FailureStep = 10 * time.Second
+	// FailureWindow is the time that all of them cover.
+	FailureWindow = 15 * time.Minute
+
+	// repeatedSteps is in how many steps a failure must occur to be more than one incident.
+	repeatedSteps = 3
+	// leastPause is how long a failure must not occur before it counts as over.
+	leastPause = 30 * time.Second
+)
+
+// Cause tells one failure from another.
+type Cause struct {
+	Kind   string `json:"kind"`
+	Reason string `json:"reason,omitempty"` // one of a few values
+
+	Protocol string `json:"protocol,omitempty"`
+	User     string `json:"user,omitempty"`
+	Client   string `json:"client,omitempty"` // the name that the client gives itself
+	Code     string `json:"code,omitempty"`   // that the client got, if its protocol has other codes than Reason
+	Topic    string `json:"topic,omitempty"`  // that a Kafka client expected the node to create
+
+	Stream   uint64 `json:"stream,omitempty"`
+	Consumer string `json:"consumer,omitempty"`
+	Peer     uint64 `json:"peer,omitempty"`
+}
+
+// Failure is what a node has counted for one cause.
+type Failure struct {
+	Cause
+
+	// These describe the last occurrence.
+	Host    netip.Addr `json:"host,omitzero"`
+	Words   string     `json:"words,omitempty"`
+	Filters []string   `json:"filters,omitempty"` // Words may quote a record with such a subject
+
+	Stored int64 `json:"stored,omitempty"` // when the oldest dropped record was stored, in Unix ms; 0: not known
+
+	Total  uint64        `json:"total"`            // also from before the window
+	Counts []uint64      `json:"counts,omitempty"` // for each FailureStep, the newest first
+	Ago    time.Duration `json:"ago"`              // since the last occurrence
+}
+
+// tally is the sum of failures, over nodes. It has the description of the newest. The zero value has none.
+type tally struct {
+	Failure
+	nodes []uint64
+}
+
+func (t *tally) add(f *Failure, node uint64) {
+	if t.Total == 0 || f.Ago < t.Ago {
+		t.Cause, t.Host, t.Words, t.Ago = f.Cause, f.Host, cmp.Or(f.Words, t.Words), f.Ago
+	}
+	t.Words, t.Total = cmp.Or(t.Words, f.Words), t.Total+f.Total
+	t.Stored = min(cmp.Or(t.Stored, f.Stored), cmp.Or(f.Stored, t.Stored))
+	t.Counts = append(t.Counts, make([]uint64, max(len(f.Counts)-len(t.Counts), 0))...)
+	for i, count := range f.Counts {
+		t.Counts[i] += count
+	}
+	if !slices.Contains(t.nodes, node) {
+		t.nodes = append(t.nodes, node)
+	}
+}
+
+// within counts the failures of the last time.
+func (t *tally) within(last time.Duration) (sum uint64) {
+	for _, count := range t.Counts[:min(len(t.Counts), int(last/FailureStep))] {
+		sum += count
+	}
+	return sum
+}
+
+// steps returns the steps with failures, the newest first.
+func (t *tally) steps() (all []int) {
+	for i, count := range t.Counts {
+		if count > 0 {
+			all = append(all, i)
+		}
+	}
+	return all
+}
+
+// repeats reports whether the failure has occurred in so many steps, and continues. It is over after twice its recent
+// interval. So a client that fails every few minutes is reported all the time, and a fix shows soon.
+func (t *tally) repeats(least int) bool {
+	steps := t.steps()
+	if len(steps) < least {
+		return false
+	}
+	interval := time.Duration(steps[least-1]-steps[0]) * FailureStep / time.Duration(least-1)
+	return t.Ago < max(leastPause, 2*interval)
+}
+
+func (t *tally) continues() bool { return t.repeats(repeatedSteps) }
+
+// period says when the failures of the window occurred.
+func (t *tally) period() string {
+	return fmt.Sprintf("in the last %s, last %s ago", prose.Roughly(time.Duration(len(t.Counts))*FailureStep), prose.Roughly(t.Ago))
+}
+
+func (t *tally) where() string { return namesOfNodes(t.nodes) }
+
+func namesOfNodes(ids []uint64) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = fmt.Sprint(id)
+	}
+	return nodeNames(names)
+}
+
+// tallies sums the failures of a kind for which group returns the same cause. The newest come first.
+func tallies(nodes []*Node, kind string, group func(Cause) Cause) (all []*tally) {
+	by := make(map[Cause]*tally)
+	for _, n := range nodes {
+		for i := range n.Failures {
+			if f := &n.Failures[i]; f.Kind == kind {
+				key := group(f.Cause)
+				if by[key] == nil {
+					by[key] = new(tally)
+					all = append(all, by[key])
+				}
+				by[key].add(f, n.Id)
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *tally) int { return cmp.Compare(a.Ago, b.Ago) })
+	return all
+}
+
+// has reports whether there is a finding of one of the kinds.
+func (all Findings) has(kinds ...string) bool {
+	return slices.ContainsFunc(all, func(f Finding) bool { return slices.Contains(kinds, f.Kind) })
+}

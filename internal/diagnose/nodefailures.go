@@ -1,0 +1,134 @@
+package diagnose
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// Restart is a start of a node on a data directory that had run before.
+type Restart struct {
+	Ago     time.Duration `json:"ago"`
+	Crashed bool          `json:"crashed,omitempty"` // the run before did not end with a shutdown
+}
+
+const (
+	// RestartMemory is for how long a restart counts.
+	RestartMemory = 24 * time.Hour
+	// A node keeps restarting after manyCrashes, or after manyRestarts of any kind within an hour.
+	manyCrashes, manyRestarts = 3, 5
+	// leastUptime is how long such a node must run before the finding ends.
+	leastUptime = 5 * time.Minute
+)
+
+// recurs reports whether the newest restarts came within a period, and the node has not run for as long as they took.
+func recurs(restarts []Restart, least int, period time.Duration) bool {
+	if len(restarts) < least {
+		return false
+	}
+	took := restarts[least-1].Ago - restarts[0].Ago
+	return took <= period && restarts[0].Ago < max(leastUptime, took)
+}
+
+func (n *Node) crashes() []Restart {
+	return slices.DeleteFunc(slices.Clone(n.Restarts), func(r Restart) bool { return !r.Crashed })
+}
+
+// aboutNodes is the subject of a finding that some nodes share.
+func (s *Snapshot) aboutNodes(ids []uint64) string {
+	if len(ids) == 1 {
+		return s.Node(ids[0]).About()
+	}
+	return "cluster"
+}
+
+// examineNodeFailures adds what keeps failing on some of the nodes, once for each cause.
+func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
+	s.examineRestarts(found, nodes)
+	s.examineFlapping(found, nodes)
+	for _, t := range tallies(nodes, Exhausted, func(c Cause) Cause { return c }) {
+		if t.continues() {
+			found.add(levelWarning, "memory-exhausted", s.aboutNodes(t.nodes), "The memory budget %s of %s had no room %s %s.", t.Reason,
+				t.where(), prose.Plural(t.within(FailureWindow), "time"), t.period()).
+				because("It is for %s. Clients that need more are refused or have to wait.", t.Words).
+				do("Look for a client that opens or sends too much:", "client", "ls", "--node", t.nodes[0]).
+				do("If the load is intended, raise memory.limit and restart the node.")
+		}
+	}
+}
+
+func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
+	var looping, crashed []uint64
+	for _, n := range nodes {
+		if crashes := n.crashes(); recurs(crashes, manyCrashes, RestartMemory) || recurs(n.Restarts, manyRestarts, time.Hour) {
+			looping = append(looping, n.Id)
+		} else if len(crashes) > 0 && crashes[0].Ago < time.Hour {
+			crashed = append(crashed, n.Id)
+		}
+	}
+	report := func(level, kind, format string, ids []uint64) {
+		if len(ids) == 0 {
+			return
+		}
+		f := found.add(level, kind, s.aboutNodes(ids), format, namesOfNodes(ids))
+		for _, id := range ids {
+			n := s.Node(id)
+			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.", id, prose.Plural(len(n.Restarts), "restart"),
+				prose.Roughly(n.Restarts[len(n.Restarts)-1].Ago), len(n.crashes()), prose.Roughly(n.Restarts[0].Ago))
+		}
+		f.do("Read the node log before each start. If it gives no reason, look for the OOM killer in dmesg, and for a failing liveness probe.")
+	}
+	report(levelWarning, "node-restarting", "The process of %s keeps restarting.", looping)
+	report(levelNote, "node-crashed", "The process of %s has crashed or was killed in the last hour.", crashed)
+}
+
+// examineFlapping finds nodes that run all the time, and keep losing their connections. It blames those with most such peers.
+func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
+	peers, most := make(map[uint64]map[uint64]bool), 0
+	var all tally
+	for _, n := range s.Nodes {
+		for _, t := range tallies([]*Node{n}, LinkLost, func(c Cause) Cause { return c }) {
+			other := s.Node(t.Peer)
+			if other == nil || !other.Reachable {
+				continue
+			}
+			if len(other.Restarts) > 0 { // that explains the earlier losses
+				t.Counts = t.Counts[:min(len(t.Counts), int(other.Restarts[0].Ago/FailureStep))]
+			}
+			if !t.continues() {
+				continue
+			}
+			all.add(&t.Failure, n.Id)
+			for a, b := range map[uint64]uint64{n.Id: t.Peer, t.Peer: n.Id} {
+				if peers[a] == nil {
+					peers[a] = make(map[uint64]bool)
+				}
+				peers[a][b] = true
+				most = max(most, len(peers[a]))
+			}
+		}
+	}
+	var ids []uint64
+	for _, n := range nodes {
+		if most > 0 && len(peers[n.Id]) == most {
+			ids = append(ids, n.Id)
+		}
+	}
+	if len(ids) > 0 {
+		found.add(levelWarning, "node-flapping", s.aboutNodes(ids), "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
+			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
+			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
+	}
+}
+
+// examineBackground finds background tasks that keep failing. A task that fails for several streams is one finding.
+func (s *Snapshot) examineBackground(found *Findings) {
+	for _, t := range tallies(s.Nodes, Background, func(c Cause) Cause { return Cause{Reason: c.Reason} }) {
+		if t.continues() {
+			found.add(levelWarning, "task-stuck", s.aboutNodes(t.nodes), "The background task %q does not finish on %s.", t.Reason, t.where()).
+				because("Its attempts have failed %s: %s.", t.period(), t.Words).
+				do("Remove that cause; the node log has all errors. The task then continues by itself.")
+		}
+	}
+}
