@@ -3,16 +3,13 @@
 package sim
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc"
-
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // settled returns nil if all nodes run and know each other, and all partitions are settled.
@@ -98,13 +95,9 @@ func (w *world) leader(stream string) (leader *machine) {
 
 // healthy returns the first problem that `tidewire why` would show.
 func (w *world) healthy() error {
-	return w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
-		r, err := adminv1.NewFindingServiceClient(c).Examine(ctx, &adminv1.ExamineRequest{})
-		for _, f := range r.GetReport().GetFindings() {
-			if f.Level == "problem" {
-				return fmt.Errorf("%s: %s: %s", f.Kind, f.What, f.Why)
-			}
-		}
-		return err
-	})
+	found, err := w.why(w.machines[0])
+	if len(found) > 0 && found[0].Level == diagnose.LevelProblem {
+		return fmt.Errorf("%s: %s", found[0].Kind, found[0].Text())
+	}
+	return err
 }

@@ -18,7 +18,7 @@ import (
 
 // These flags replace choices of the seed.
 var (
-	flagMode   = flag.String("mode", "", "safety (faults overlap) or progress (one fault lasts); default: the seed chooses")
+	flagMode   = flag.String("mode", "", "safety (faults overlap), progress (one fault lasts) or why (findings name it); default: the seed chooses")
 	flagNodes  = flag.Int("nodes", 0, "number of nodes, from 3 to 9; default: the seed chooses 3 to 5")
 	flagWork   = flag.String("work", "", "workloads, separated by commas; default: the seed chooses")
 	flagFaults = flag.String("faults", "", "faults, separated by commas; default: the seed chooses")
@@ -50,13 +50,14 @@ func TestSeed(t *testing.T) {
 	switch mode := *flagMode; {
 	case mode == "progress", mode == "" && rand.N(5) == 0:
 		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
+	case mode == "why", mode == "" && rand.N(8) == 0:
+		r.startWorkloads()
+		r.checkWhy(choose(t, "faults", *flagFaults, causes, namesOf(causes)))
 	case mode == "safety", mode == "":
-		for _, name := range choose(t, "work", *flagWork, workloads, someWorkloads()) {
-			workloads[name](r)
-		}
+		r.startWorkloads()
 		r.injectFaults(choose(t, "faults", *flagFaults, faults, someFaults()))
 	default:
-		t.Fatalf("-mode %q: want safety or progress", mode)
+		t.Fatalf("-mode %q: want safety, progress or why", mode)
 	}
 	endLoad()
 	r.checkRecovery()
@@ -80,6 +81,12 @@ func (r *trial) bootRandomCluster() {
 		m.skew, m.drift = plusMinus(100*time.Millisecond), plusMinus(200*time.Microsecond)
 	}
 	r.victim = pick(r.machines...)
+}
+
+func (r *trial) startWorkloads() {
+	for _, name := range choose(r.t, "work", *flagWork, workloads, someWorkloads()) {
+		workloads[name](r)
+	}
 }
 
 // injectFaults applies one to three faults, heals them, and starts again.

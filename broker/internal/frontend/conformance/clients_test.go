@@ -98,7 +98,8 @@ func goesOnAfterDisconnect(c *cell) {
 	})
 }
 
-// whyHasRefusal checks that `tidewire why` tells the administrator why the user was refused, after the user has gone. It tells the user nothing.
+// whyHasRefusal checks that `tidewire why` tells the administrator why the user was refused, after the user has gone. The user
+// learns only of its own refusals, without their reasons.
 func (c *cell) whyHasRefusal() {
 	refusals := func(asking *rpc) []*adminv1.Finding {
 		got, err := asking.Examine(c.ctx, new(adminv1.ExamineRequest))
@@ -111,7 +112,27 @@ func (c *cell) whyHasRefusal() {
 			return strings.Contains(f.What, "at 127.0.0.1 (user "+c.name+")") && strings.Contains(f.Why, c.name+" may not")
 		})
 	})
-	if got := refusals(dialGRPC(c.user)); len(got) > 0 {
-		c.t.Errorf("a user who may not see clients gets %v", got)
+	for _, f := range refusals(dialGRPC(c.user)) {
+		if !strings.Contains(f.What, "(user "+c.name+")") || f.Why != "" {
+			c.t.Errorf("a user who may not see clients gets %v", f)
+		}
+	}
+}
+
+// countsRefusal checks that a refused publish or read counts under the user's protocol, and not again in a gateway.
+func (c *cell) countsRefusal() {
+	if c.listedAs() == "" || !slices.Contains([]any{publish, put, read, consume}, any(c.op)) {
+		return
+	}
+	counted := map[string]bool{}
+	for _, n := range c.site.nodes {
+		for _, f := range n.Failures.Recent() {
+			if f.User == c.name && f.Reason == "DENIED" {
+				counted[f.Protocol] = true
+			}
+		}
+	}
+	if len(counted) != 1 || !counted[c.listedAs()] {
+		c.t.Errorf("the refusal counts for %v", counted)
 	}
 }

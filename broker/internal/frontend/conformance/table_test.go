@@ -285,6 +285,7 @@ func (c *cell) lacksRight() {
 	}
 	c.refusedWith(wire.CodeDenied)
 	c.audits("refused")
+	c.countsRefusal()
 	if c.door == kafkaDoor {
 		c.whyHasRefusal()
 	}

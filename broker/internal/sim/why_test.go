@@ -1,0 +1,100 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// causes has the faults that can last, and what a finding has to say if one of them stalls a workload.
+var causes = map[string]string{
+	"kill":       `node-down .*does not run`,
+	"stop":       `node-down .*does not run`,
+	"power":      `(node-down|no-quorum) .*machines? (is|are) off`,
+	"isolate":    `(node-down|no-quorum) .*is cut off`,
+	"oneway":     `(node-cut-off|node-down|no-quorum) .*is cut`,
+	"clientcut":  `clients-lost`,
+	"narrownode": `(node-behind|node-cut-off|node-flapping|stream-slow) .*network`,
+	"farnode":    `stream-slow .*round trip`,
+	"slowdisk":   `disk-slow`,
+	"fewiops":    `disk-slow`,
+	"hungdisk":   `disk-hangs`,
+	"fulldisk":   `disk-full`,
+	"nospace":    `disk-full|node-restarting|node-down .*does not run`,
+	"eio":        `node-restarting|node-down .*does not run`,
+	"clock":      `clock`,
+}
+
+// stall is how long a workload may make no progress without a finding that names the cause.
+const stall = time.Minute
+
+// why returns the problems and warnings of `tidewire why` at a node.
+func (w *world) why(m *machine) (found diagnose.Findings, err error) {
+	err = w.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
+		r, err := adminv1.NewFindingServiceClient(c).Examine(ctx, &adminv1.ExamineRequest{})
+		found = diagnose.ReportOf(r.GetReport()).Findings.Serious()
+		return err
+	})
+	return found, err
+}
+
+// checkWhy checks that a cluster without faults has no findings. Then one fault hits some machines, and lasts.
+func (r *trial) checkWhy(names []string) {
+	for tick, end := time.Tick(diagnose.WatchEvery), time.Now().Add(2**flagFor); (<-tick).Before(end); {
+		r.checkNoFindings()
+	}
+	fault := pick(names...)
+	for _, i := range rand.Perm(len(r.machines))[:1+rand.N(len(r.machines)-1)] {
+		r.inject(fault, r.machines[i])
+	}
+	r.clients[0] = r.newHost() // the operator is not among the clients that a fault has partitioned
+	<-time.After(time.Second)  // for the acks on their way
+	before := maps.Clone(r.counts)
+	<-time.After(stall)
+	for _, name := range namesOf(before) {
+		if before[name] >= 20 && r.counts[name] == before[name] { // rarer events say nothing about progress
+			r.counts["stalls"]++
+			r.checkCause(fault)
+			break
+		}
+	}
+	r.heal()
+}
+
+func (r *trial) checkNoFindings() {
+	found, err := r.why(pick(r.machines...))
+	r.ok(err, "why")
+	for _, f := range found {
+		r.fail("false alarm", "%s: %s", f.Kind, f.Text())
+	}
+}
+
+// checkCause asks each node that runs.
+func (r *trial) checkCause(fault string) {
+	cause := regexp.MustCompile("^(" + causes[fault] + ")")
+	for _, m := range r.machines {
+		asked := m.node()
+		if asked == nil {
+			continue
+		}
+		found, err := r.why(m)
+		said := make([]string, len(found))
+		for i, f := range found {
+			said[i] = fmt.Sprint(f.Kind, " ", f.What, " ", f.Why)
+		}
+		if m.node() == asked && !slices.ContainsFunc(said, cause.MatchString) {
+			r.fail("unexplained", "%s has stalled a workload, and node %d says %q, %v", fault, m.id, said, err)
+		}
+	}
+}
