@@ -41,6 +41,7 @@ type Client struct {
 	active   time.Time // of the last sample that found new records; since, if none has
 	uses     []Use
 	moreUses bool
+	credited uint64 // the published bytes that Roster.Publishers has got
 }
 
 type counter struct{ records, bytes atomic.Uint64 }
@@ -110,6 +111,9 @@ func (c *Client) Remove() bool {
 	if c == nil {
 		return false
 	}
+	c.mu.Lock()
+	c.creditLocked(time.Now())
+	c.mu.Unlock()
 	r := c.roster
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,6 +153,7 @@ func (c *Client) sample(now time.Time) {
 	if changed {
 		c.active = now
 	}
+	c.creditLocked(now)
 	copy(c.samples[:], c.samples[1:])
 	c.samples[samples-1] = s
 }

@@ -20,6 +20,7 @@ type Roster struct {
 
 	Refusals      Refusals
 	MissingTopics Refusals // separate, so that many of them do not displace the other refusals
+	Publishers    Publishers
 }
 
 // Disconnected is the last error of a client that an operator disconnects.

@@ -1,0 +1,17 @@
+//go:build sim || faults
+
+package manage
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+func (mg *Manager) NoteTraffic(s *diagnose.Snapshot) { mg.noteTraffic(s) }
+
+// TrafficOf judges the first stream.
+func (f *forecasts) TrafficOf(now time.Time) diagnose.Traffic {
+	t, _ := f.trafficOf(f.streamsHere(now)[0], now)
+	return t
+}

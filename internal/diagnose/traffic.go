@@ -1,0 +1,206 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+const (
+	namedPublishers = 3                // in one finding
+	changeWithin    = 10 * time.Minute // how exactly the nodes know when traffic has changed
+)
+
+// Traffic compares what a node's replicas of a stream have stored in the last five minutes with the node's history.
+// Rates are bytes a second for one replica, on average.
+type Traffic struct {
+	Rate    float64 `json:"rate,omitempty"`
+	Learned bool    `json:"learned,omitempty"` // the history is long enough for the fields below
+	Low     float64 `json:"low,omitempty"`     // the usual range at this hour
+	High    float64 `json:"high,omitempty"`
+	Quiet   float64 `json:"quiet,omitempty"` // the highest rate that counts as silence
+
+	Silent bool      `json:"silent,omitempty"`
+	Flood  bool      `json:"flood,omitempty"`
+	Since  time.Time `json:"since,omitzero"` // of the silence or the flood
+}
+
+// Sender identifies a client across its connections.
+type Sender struct {
+	Door string `json:"door"`
+	Name string `json:"name,omitempty"` // what the client says about itself
+	User string `json:"user,omitempty"`
+	Host string `json:"host"`
+}
+
+func (c Sender) String() string {
+	who := fmt.Sprintf("%s client %q at %s", c.Door, c.Name, c.Host)
+	if c.User != "" {
+		who += fmt.Sprintf(" (user %s)", c.User)
+	}
+	return who
+}
+
+// Publisher is a client that has published to a stream through a node.
+type Publisher struct {
+	Sender
+	Stream string    `json:"stream"`
+	First  time.Time `json:"first"`
+	Last   time.Time `json:"last"`
+	Rate   float64   `json:"rate"`             // bytes a second in the minutes before Last
+	Shared bool      `json:"shared,omitempty"` // Last and Rate include what its connection sends elsewhere
+}
+
+// PublisherWindow is the time constant of the moving average Publisher.Rate.
+const PublisherWindow = 3 * time.Minute
+
+// RateAt returns the moving average at a later time.
+func (p *Publisher) RateAt(now time.Time) float64 {
+	return p.Rate * math.Exp(-max(now.Sub(p.Last), 0).Seconds()/PublisherWindow.Seconds())
+}
+
+// Interrupted reports whether an outage or a restore decides what the stream stores, instead of its publishers.
+func (s *Snapshot) Interrupted(st *Stream) bool {
+	return st.Restoring && st.Mirror == nil || len(s.stopped(st)) > 0
+}
+
+// trafficOf combines the reports of the nodes. Its rates are those of the whole stream.
+//
+// One node cannot decide: its replica may lag or catch up, and it may lack partitions. So a silence needs quiet on
+// all replicas. A flood needs most replicas of one partition, and a total above the usual range.
+func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
+	var learned, rate, busiest float64
+	var silent, flood []time.Time
+	for _, g := range st.Groups {
+		votes := 0
+		for _, r := range g.Replicas {
+			n := s.Node(r.Node)
+			if n == nil || r.Joining {
+				continue
+			}
+			t := n.Traffic[st.Name]
+			if busiest = max(busiest, t.Rate); !t.Learned {
+				continue
+			}
+			learned, rate = learned+1, rate+t.Rate
+			sum.Low, sum.High, sum.Quiet = sum.Low+t.Low, sum.High+t.High, max(sum.Quiet, t.Quiet)
+			if t.Silent {
+				silent = append(silent, t.Since)
+			}
+			if t.Flood {
+				votes, flood = votes+1, append(flood, t.Since)
+			} else {
+				votes--
+			}
+		}
+		sum.Flood = sum.Flood || votes > 0
+	}
+	partitions := float64(len(st.Groups))
+	scale := partitions / max(learned, 1)
+	sum.Rate, sum.Low, sum.High, sum.Quiet = rate*scale, sum.Low*scale, sum.High*scale, sum.Quiet*partitions
+	resumed := st.Activity.PublishedBytes > max(sum.Quiet, sum.Low/2)
+	sum.Silent, sum.Flood = len(silent) > 0 && busiest*partitions <= sum.Quiet && !resumed, sum.Flood && sum.Rate > sum.High
+	if sum.Silent {
+		sum.Since = slices.MinFunc(silent, time.Time.Compare)
+	} else if sum.Flood {
+		sum.Since = slices.MinFunc(flood, time.Time.Compare)
+	}
+	return sum
+}
+
+// examineTraffic finds a stream that has gone silent, or gets a flood. Both are notes: a warning may have at most one
+// false alarm in a month (docs/guides/unusual-traffic.md).
+func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
+	t := s.trafficOf(st)
+	if !t.Silent && !t.Flood || st.Sealed || s.Interrupted(st) {
+		return
+	}
+	since := fmt.Sprintf("for %s, since %s", s.elapsed(t.Since), t.Since.UTC().Format("Jan 2 15:04 MST"))
+	rates := fmt.Sprintf("It stores %s. Its usual range at this hour is %s to %s.", perSecond(t.Rate), perSecond(t.Low), perSecond(t.High))
+	if t.Silent {
+		f := found.add(levelNote, "stream-silent", st.About(), "Stream %s has been silent %s.", st.Name, since).because("%s", rates)
+		if t.Low <= t.Quiet {
+			f.because("The silence includes times at which it usually gets records.")
+		}
+		s.nameStopped(f, s.publishersOf(st), t.Since)
+		f.do("Check that its publishers run, and read their errors. To see which are connected:", "client", "ls", "--stream", st.Name)
+		return
+	}
+	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.", st.Name, since).because("%s", rates)
+	s.nameFlooding(f, s.publishersOf(st), t.Since)
+	f.do("If that is not intended, stop or fix the publisher. To see the busiest clients:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes").
+		do("See whether the disks have room for it:", "forecast")
+}
+
+func perSecond(bytes float64) string { return prose.Size(uint64(math.Round(bytes))) + "/s" }
+
+func (s *Snapshot) elapsed(since time.Time) string { return prose.Roughly(max(s.Now.Sub(since), 0)) }
+
+// publishersOf returns each publisher of a stream once, however many nodes it uses.
+func (s *Snapshot) publishersOf(st *Stream) (all []Publisher) {
+	for _, n := range s.Nodes {
+		for _, p := range n.Publishers {
+			if p.Stream != st.Name {
+				continue
+			}
+			i := slices.IndexFunc(all, func(other Publisher) bool { return other.Sender == p.Sender })
+			if i < 0 {
+				all = append(all, p)
+				continue
+			}
+			sum := &all[i]
+			if p.Last.After(sum.Last) {
+				*sum, p = p, *sum
+			}
+			if p.First.Before(sum.First) {
+				sum.First = p.First
+			}
+			sum.Rate, sum.Shared = sum.Rate+p.RateAt(sum.Last), sum.Shared || p.Shared
+		}
+	}
+	return all
+}
+
+// busiestAt returns the few publishers that matter most at a time.
+func busiestAt(all []Publisher, at time.Time) []Publisher {
+	all = slices.DeleteFunc(all, func(p Publisher) bool { return at.Sub(p.Last) > time.Hour })
+	slices.SortStableFunc(all, func(a, b Publisher) int { return cmp.Compare(b.RateAt(at), a.RateAt(at)) })
+	all = all[:min(len(all), namedPublishers)]
+	for i := 1; i < len(all); i++ {
+		if !all[i-1].Shared && all[i].RateAt(at) < all[i-1].RateAt(at)/10 {
+			return all[:i]
+		}
+	}
+	return all
+}
+
+func (s *Snapshot) nameStopped(f *Finding, all []Publisher, since time.Time) {
+	all = slices.DeleteFunc(all, func(p Publisher) bool { return p.First.Sub(since) > changeWithin })
+	for _, p := range busiestAt(all, since) {
+		switch {
+		case s.Now.Sub(p.Last) >= lately:
+			f.because("The %s stopped publishing %s ago.", p.Sender, s.elapsed(p.Last))
+		case p.Shared:
+			f.because("The %s has published to it, and still publishes, possibly only to other streams.", p.Sender)
+		default:
+			f.because("The %s still sends %s, including refused records.", p.Sender, perSecond(p.Rate))
+		}
+	}
+}
+
+func (s *Snapshot) nameFlooding(f *Finding, all []Publisher, since time.Time) {
+	for _, p := range busiestAt(all, s.Now) {
+		does := "sends " + perSecond(p.RateAt(s.Now))
+		if p.Shared {
+			does += " to this stream and others"
+		}
+		if p.First.Sub(since).Abs() <= changeWithin {
+			does = fmt.Sprintf("began %s ago, and %s", s.elapsed(p.First), does)
+		}
+		f.because("The %s %s.", p.Sender, does)
+	}
+}
