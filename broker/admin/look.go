@@ -99,6 +99,7 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
 	if !v.clients {
 		for _, n := range l.Nodes {
+			n.Publishers = nil
 			n.Refusals = slices.DeleteFunc(slices.Clone(n.Refusals), func(r diagnose.Refusal) bool {
 				return r.MissingTopic == "" || v.user == "" || r.User != v.user
 			})

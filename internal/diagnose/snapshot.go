@@ -72,6 +72,9 @@ type NodeFacts struct {
 	DiskSpare uint64           // bytes of spare segments, which it can free at once
 	Freeing   bool             // it has just removed a replica, and the free space may not show that yet
 	Stored    map[uint64]int64 // bytes of its replicas, by group
+
+	Traffic    map[string]Traffic // by the name of the stream
+	Publishers []Publisher        // of streams with unusual traffic; only for a user who may see clients
 }
 
 // Port is what happens when the node that was asked connects to another one.

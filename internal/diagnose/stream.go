@@ -80,6 +80,7 @@ func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
 	if st.Activity.Ack.AsDuration() >= slowAck && len(s.stopped(st)) == 0 {
 		s.explainSlow(found, st, asked)
 	}
+	s.examineTraffic(found, st)
 	s.examineReaders(found, st, asked)
 }
 
@@ -145,6 +146,8 @@ func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 func examineArrivals(found *Findings, st *Stream) {
 	var f *Finding
 	switch a := st.Activity; {
+	case slices.ContainsFunc(*found, func(f Finding) bool { return f.Kind == "stream-silent" && f.About == st.About() }):
+		return
 	case !st.led() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
 		return
 	case a.SincePublished != nil:

@@ -63,6 +63,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s.Freeing = mg.placer.Freeing() // after the list of replicas
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
+		s.Traffic, s.Publishers = mg.trafficFacts()
 	}
 	return s
 }

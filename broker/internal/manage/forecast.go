@@ -31,6 +31,8 @@ type forecasts struct {
 	lesson *lesson // nil before the first forecast
 	full   bool    // the disk was full at the last forecast
 	failed bool    // the rates could not be kept the last time
+
+	watched watchedAt
 }
 
 // openForecasts reads the rates that the node has kept. Without them it begins anew: no error here stops a node.
@@ -77,6 +79,7 @@ func (f *forecasts) look(now time.Time) {
 		}
 		f.failed = err != nil
 	}
+	f.watchTraffic(now)
 	if full := mg.freeBytes() < 0; minuteOver || f.lesson == nil || full != f.full {
 		f.full = full
 		f.update(now)

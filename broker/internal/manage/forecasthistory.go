@@ -30,6 +30,7 @@ type history struct {
 	stored   *forecast.Store // bytes a second that each stream stores here
 	replicas *forecast.Store // how many replicas of each stream have stored them
 	finishes *forecast.Store // records a second that each consumer finishes in the partitions that this node leads
+	outages  *forecast.Store // 1 in the steps in which a stream could not take publishes
 }
 
 func streamSeries(id uint64) string { return "stream/" + strconv.FormatUint(id, 10) }
@@ -47,7 +48,7 @@ func streamOf(series string) uint64 {
 
 // open reads the stores. They can be used in spite of an error.
 func (h *history) open(root *os.Root, now time.Time) (all error) {
-	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "consumers": &h.finishes} {
+	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "consumers": &h.finishes, "outages": &h.outages} {
 		var err error
 		*s, err = forecast.Open(root, forecastDir+"/"+name, forecastSeries, now)
 		all = errors.Join(all, err)

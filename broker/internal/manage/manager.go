@@ -51,6 +51,7 @@ type Manager struct {
 	Admin        *admin.Server
 	LogAPI       *logapi.Service
 	pulses       pulses
+	traffic      trafficWatch
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made

@@ -46,6 +46,10 @@ type NodeStatus struct {
 	Decision *admin.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
+
+	// These come with Activity.
+	Traffic    map[string]diagnose.Traffic `json:"traffic,omitempty"`
+	Publishers []diagnose.Publisher        `json:"publishers,omitempty"`
 }
 
 // StatusRequest asks a node for its status.
