@@ -61,6 +61,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		if mg.Certs != nil {
 			s.Credentials = mg.guard.InUse()
 		}
+		s.Traffic, s.Publishers = mg.trafficFacts()
 	}
 	return s
 }

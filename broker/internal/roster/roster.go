@@ -17,6 +17,8 @@ import (
 type Roster struct {
 	mu      sync.Mutex         // guards clients. Event loops take it, so it is held only to change or copy the map
 	clients map[string]*Client // by key
+
+	Publishers Publishers
 }
 
 // Disconnected is the last error of a client that an operator disconnects.
