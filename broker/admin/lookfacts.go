@@ -28,6 +28,8 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 			switch {
 			case f.Kind == diagnose.Refused:
 				return !own(f.User) || f.Topic != "" && catalog.Stream(f.Topic) != nil
+			case f.Kind == diagnose.ClientLost:
+				return !v.clients
 			case f.Kind == diagnose.Background: // its stream may be purged
 				return !v.clients && !seen[f.Stream]
 			case f.Stream != 0:

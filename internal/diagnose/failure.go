@@ -19,6 +19,7 @@ const (
 	Rebalanced   = "rebalanced"    // a member has left a consumer group
 	Exhausted    = "exhausted"     // a memory budget, which the reason names
 	Background   = "background"    // an attempt of the task that the reason names
+	ClientLost   = "client_lost"   // a connection has timed out; Cause.Client is the host
 	LinkLost     = "link_lost"     // the connection to another node
 )
 

@@ -6,6 +6,7 @@
 package diagnose
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -64,7 +65,8 @@ type NodeFacts struct {
 	Certificates []Certificate
 	Reached      []Reached
 	Failures     []Failure
-	Restarts     []Restart // the newest first
+	Restarts     []Restart    // the newest first
+	Hosts        []netip.Addr // of its clients, at most MostHosts
 	Credentials  []Credential
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out

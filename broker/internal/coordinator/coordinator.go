@@ -151,7 +151,7 @@ func (c *Coordinator) Leave(now time.Time, r Ref) error {
 
 func (c *Coordinator) remove(now time.Time, g *group, m *member, lost bool) {
 	g.remove(now, m)
-	c.Left(nameOf(g.key), strings.TrimSpace(m.request.ClientID+" at "+m.request.Host), lost, len(g.members))
+	c.Left(nameOf(g.key), strings.TrimSpace(m.request.ClientID+" at "+strings.TrimPrefix(m.request.Host, "/")), lost, len(g.members))
 }
 
 // Tick ends what has taken too long. The interval of its calls is the precision of all timeouts.

@@ -58,6 +58,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
 		s.Failures, s.Restarts = mg.Failures.Recent(), mg.disk.Restarts.Recent()
+		s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
 		if mg.Certs != nil {
 			s.Credentials = mg.guard.InUse()
 		}

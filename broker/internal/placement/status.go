@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -37,6 +38,7 @@ type NodeStatus struct {
 	Reached      []diagnose.Reached     `json:"reached,omitempty"`
 	Failures     []diagnose.Failure     `json:"failures,omitempty"`
 	Restarts     []diagnose.Restart     `json:"restarts,omitempty"`
+	Hosts        []netip.Addr           `json:"hosts,omitempty"`
 	Credentials  []diagnose.Credential  `json:"credentials,omitempty"`
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 )
 
 // Handoff is a net.Listener for a server of net/http, gRPC or Kafka's protocol. Its connections come from the client port: a loop detaches a
@@ -92,6 +93,7 @@ type Detached struct {
 	adminAt      string        // where the admin API is served; empty: on this connection too
 	closed       atomic.Bool
 	resets       atomic.Bool // see ResetOnClose
+	failures     *failures.Book
 	all          *idleConns
 	idle         *list.Element // in all; nil: not idle
 }
@@ -115,7 +117,11 @@ func (d *Detached) Read(b []byte) (int, error) {
 		d.first = d.first[n:]
 		return n, nil
 	}
-	return d.Conn.Read(b)
+	n, err := d.Conn.Read(b)
+	if err != nil {
+		d.failures.ConnectionEnded(&d.identity, err)
+	}
+	return n, err
 }
 
 // RemoteAddr is never nil.
@@ -141,7 +147,8 @@ func (d *Detached) Close() error {
 func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.Identity, speaks *atomic.Int64) *Detached {
 	pt.Connections.Add(1)
 	speaks.Add(1)
-	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle}
+	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle,
+		failures: &pt.Failures}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
 	if pt.AdminPort != nil {
 		d.adminAt = pt.AdminAddr().String()

@@ -1,6 +1,9 @@
 package roster
 
 import (
+	"maps"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
@@ -21,6 +24,17 @@ func (r *Roster) Identities(yield func(*auth.Identity) bool) {
 			return
 		}
 	}
+}
+
+// Hosts returns the hosts of the connected clients, up to a limit.
+func (r *Roster) Hosts(most int) []netip.Addr {
+	hosts := make(map[netip.Addr]bool)
+	for id := range r.Identities {
+		if hosts[id.Remote.Addr()] = true; len(hosts) == most {
+			break
+		}
+	}
+	return slices.Collect(maps.Keys(hosts))
 }
 
 // shortened returns a copy of the first bytes of a client's text, as UTF-8.

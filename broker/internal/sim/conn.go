@@ -29,6 +29,7 @@ type pipe struct {
 	bytes  int     // in chunks and unsent
 	full   bool    // a write did not fit
 	ended  bool    // an error was sent
+	failed error   // the reader gets it at once, whatever the network does
 	cond   sync.Cond
 
 	// These wake the event loop of an end, if it has one.
@@ -106,6 +107,9 @@ func (p *pipe) roomLocked() int {
 
 // takeLocked reads what has arrived, and does not wait.
 func (p *pipe) takeLocked(b []byte) (n int, err error) {
+	if p.failed != nil {
+		return 0, p.failed
+	}
 	for now := time.Now(); n < len(b) && len(p.chunks) > 0 && !p.chunks[0].at.After(now) && !p.net.cut[p.route]; {
 		c := &p.chunks[0]
 		if c.err != nil {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -34,6 +35,7 @@ var faults = map[string]func(*trial, *machine){
 	"isolate":   func(_ *trial, m *machine) { m.isolate() },
 	"oneway":    (*trial).cutOneWay,
 	"clientcut": (*trial).cutClients,
+	"firewall":  (*trial).blockClients,
 	"reset":     (*trial).resetConnections,
 	"slownet": func(r *trial, _ *machine) {
 		r.net.SetLink(Link{r.link.Delay, 80 * time.Millisecond, LAN.BytesPerSecond})
@@ -104,6 +106,23 @@ func (r *trial) cutClients(m *machine) {
 		cut := pick(route{m.ip, c.IP}, route{c.IP, m.ip})
 		r.net.Cut(cut.from, cut.to)
 	}
+}
+
+// blockClients partitions a machine from all clients. If that lasts, its connections time out, as with TCP keepalive.
+func (r *trial) blockClients(m *machine) {
+	for _, c := range r.clients {
+		r.net.Cut(m.ip, c.IP)
+		r.net.Cut(c.IP, m.ip)
+	}
+	time.AfterFunc(10*time.Second, func() {
+		defer r.net.lock()()
+		for _, c := range r.net.conns {
+			if c.host.IP == m.ip && slices.Contains(r.clients, c.peer.host) && r.net.cut[c.in.route] {
+				c.in.failed = syscall.ETIMEDOUT
+				c.in.wakeLocked()
+			}
+		}
+	})
 }
 
 func (r *trial) resetConnections(m *machine) {

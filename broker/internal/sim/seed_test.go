@@ -33,6 +33,7 @@ type trial struct {
 	checks  []func()        // run after the recovery
 	counts  map[string]int  // shows that the run has done something
 	victim  *machine        // the only machine that loses synced data
+	careful bool            // the workloads make no mistakes on purpose
 	oldCopy *Image          // of the victim's disk
 }
 
@@ -51,6 +52,7 @@ func TestSeed(t *testing.T) {
 	case mode == "progress", mode == "" && rand.N(5) == 0:
 		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
 	case mode == "why", mode == "" && rand.N(8) == 0:
+		r.careful = true
 		r.startWorkloads()
 		r.checkWhy(choose(t, "faults", *flagFaults, causes, namesOf(causes)))
 	case mode == "safety", mode == "":

@@ -24,7 +24,7 @@ var causes = map[string]string{
 	"power":      `(node-down|no-quorum) .*machines? (is|are) off`,
 	"isolate":    `(node-down|no-quorum) .*is cut off`,
 	"oneway":     `(node-cut-off|node-down|no-quorum) .*is cut`,
-	"clientcut":  `clients-lost`,
+	"firewall":   `clients-lost`,
 	"narrownode": `(node-behind|node-cut-off|node-flapping|stream-slow) .*network`,
 	"farnode":    `stream-slow .*round trip`,
 	"slowdisk":   `disk-slow`,

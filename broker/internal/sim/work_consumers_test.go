@@ -47,9 +47,9 @@ func (r *trial) queueWork() {
 					return
 				}
 				switch seen.add(d.Record); {
-				case rand.N(20) == 0:
+				case !r.careful && rand.N(20) == 0:
 					d.Nak(100 * time.Millisecond)
-				case d.Offset%17 == 0:
+				case !r.careful && d.Offset%17 == 0:
 					d.Reject("no")
 				default:
 					r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")

@@ -2,6 +2,7 @@ package native
 
 import (
 	"fmt"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -132,7 +133,9 @@ func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
 // drop ends the connection without an error, as the client does not read.
 func (s *session) drop(why env.CloseReason, say string) {
 	s.countClosure(why)
-	if why != env.ClosedVanished {
+	if why == env.ClosedVanished {
+		s.server.Failures.ConnectionEnded(&s.identity, syscall.ETIMEDOUT)
+	} else {
 		s.countRefusal(diagnose.ReasonSlowReader, say)
 	}
 	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))

@@ -419,6 +419,7 @@ func (s *session) closed(err error) {
 	s.leaveReserve()
 	s.endConversations()
 	if err != nil {
+		s.server.Failures.ConnectionEnded(&s.identity, err)
 		s.log.Debug("client disconnected", zap.Error(err))
 	}
 }
