@@ -46,8 +46,7 @@ func nothingAssumed() *assumed {
 func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*assumed, error) {
 	a := nothingAssumed()
 	for _, one := range all {
-		set := 0
-		one.ProtoReflect().Range(func(protoreflect.FieldDescriptor, protoreflect.Value) bool { set++; return true })
+		set := fieldsSet(one)
 		var err error
 		switch {
 		case set != 1:
@@ -81,6 +80,11 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 	return a, nil
 }
 
+func fieldsSet(m protoreflect.ProtoMessage) (n int) {
+	m.ProtoReflect().Range(func(protoreflect.FieldDescriptor, protoreflect.Value) bool { n++; return true })
+	return n
+}
+
 func checkFactor(f float64) error {
 	if !(f >= 1/mostFactor && f <= mostFactor) { // also for NaN
 		return refuse("a factor must be between a millionth and a million, not %v", f)
@@ -95,33 +99,44 @@ func (c *Cluster) checkKeep(k *adminv1.KeepAssumption, a *assumed, hidden func(s
 		return refuse("there is no stream %q", k.Stream)
 	case c.Partitions[at].Sealed:
 		return refuse("stream %s is sealed, so its limits cannot change", k.Stream)
-	case (k.Factor != 0) == (k.MaxAge != nil):
-		return refuse("stream %s needs either a factor or a time", k.Stream)
+	case fieldsSet(k) != 2:
+		return refuse("stream %s needs either a factor or a time or a size", k.Stream)
+	case k.MaxBytes > 0 && c.Partitions[at].KeepsWhenFull:
+		return refuse("a size limit deletes no records of stream %s, which is compacted or rejects publishes when it is full", k.Stream)
+	case k.LocalBytes > 0 && !c.Partitions[at].Tiered:
+		return refuse("stream %s has no tiered storage", k.Stream)
 	case k.MaxAge != nil && (k.MaxAge.AsDuration() < time.Second || k.MaxAge.AsDuration() > century):
 		return refuse("stream %s needs a time between a second and 100 years", k.Stream)
-	case k.MaxAge != nil:
+	case k.Factor == 0:
 		return nil
-	case !c.Partitions[at].Limited && a.keep[k.Stream][0].MaxAge == nil:
+	case !c.Partitions[at].Limited && !slices.ContainsFunc(a.keep[k.Stream], setsRetention):
 		return refuse("stream %s has no limit that a factor could change: give a time, such as 7d", k.Stream)
 	}
 	product := 1.0
 	for _, one := range a.keep[k.Stream] {
-		if one.MaxAge == nil {
+		if one.Factor != 0 {
 			product *= one.Factor
 		}
 	}
 	return checkFactor(product)
 }
 
+func setsRetention(k *adminv1.KeepAssumption) bool { return k.MaxAge != nil || k.MaxBytes > 0 }
+
 // limits returns the limits of a stream under the assumptions.
 func (a *assumed) limits(stream string, l Limits) Limits {
 	for _, k := range a.keep[stream] {
-		if k.MaxAge != nil {
+		switch {
+		case k.MaxAge != nil:
 			l.MaxAge = k.MaxAge.AsDuration()
-			continue
-		}
-		if l.MaxBytes *= k.Factor; l.MaxAge > 0 {
-			l.MaxAge = time.Duration(min(max(float64(l.MaxAge)*k.Factor, 1), float64(century)))
+		case k.MaxBytes > 0:
+			l.MaxBytes = Lower(float64(k.MaxBytes), l.CountBytes)
+		case k.LocalBytes > 0:
+			l.MoveBytes = float64(k.LocalBytes)
+		default:
+			if l.MaxBytes, l.CountBytes = l.MaxBytes*k.Factor, l.CountBytes*k.Factor; l.MaxAge > 0 {
+				l.MaxAge = time.Duration(min(max(float64(l.MaxAge)*k.Factor, 1), float64(century)))
+			}
 		}
 	}
 	return l

@@ -40,6 +40,8 @@ type Partition struct {
 	Group           uint64
 	Nodes           []uint64 // of its replicas, without those that are still being copied
 	Limited, Sealed bool     // its stream has a limit of retention; its stream is sealed
+	Tiered          bool     // its old records move to object storage
+	KeepsWhenFull   bool     // a size limit deletes none of its records
 }
 
 func (c *Cluster) node(id uint64) *Node {
@@ -89,7 +91,7 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		out.FirstLoss, out.NeededSpeed = first.ConsumerForecast, first.neededSpeed()
 	}
 	out.MajorityLoss = w.majorityLoss(hidden)
-	out.Fixes = w.fixes(ctx, assumptions, hidden)
+	out.Fixes, out.SizeFix = w.fixes(ctx, assumptions, hidden)
 	return out, ctx.Err()
 }
 

@@ -1,7 +1,9 @@
 package outlook
 
 import (
+	"cmp"
 	"math"
+	"slices"
 	"sort"
 
 	"github.com/tidewire/tidewire/forecast"
@@ -21,6 +23,9 @@ func (r *Report) consumers(a *assumed) (all []consumer) {
 		for _, one := range s.Readers {
 			sim := one.Reader
 			limits := a.limits(s.Name, Limits{MaxAge: sim.MaxAge, MaxBytes: sim.MaxLeft})
+			if slices.ContainsFunc(a.keep[s.Name], func(k *adminv1.KeepAssumption) bool { return k.MaxBytes > 0 }) {
+				limits.MaxBytes = cmp.Or(a.limits(s.Name, s.Replicas[0].Limits).MaxBytes*s.LeftPerByte, sim.MaxLeft) // 0 from an older version
+			}
 			sim.In, sim.Scale, sim.Past, sim.MaxAge, sim.MaxLeft = s.In, sim.Scale*a.traffic, nil, limits.MaxAge, limits.MaxBytes
 			for _, v := range one.Past {
 				sim.Past = append(sim.Past, v/a.traffic) // Scale applies to the past too, which no assumption changes

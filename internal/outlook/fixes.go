@@ -17,8 +17,9 @@ import (
 const mostMoreNodes = 16
 
 // fixes returns the smallest changes with which no disk is full in the expected course: larger disks, more nodes, or a shorter
-// retention of one stream. It tries the last two as further assumptions. The disks must have been simulated.
-func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden func(string) bool) (all []*adminv1.Fix) {
+// retention of one stream. size is a size limit that does the same, or nil. It tries them as further assumptions.
+// The disks must have been simulated.
+func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden func(string) bool) (all []*adminv1.Fix, size *adminv1.Fix) {
 	var larger []*adminv1.Assumption
 	var first *disk
 	for _, d := range w.disks {
@@ -31,7 +32,7 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 		}
 	}
 	if first == nil {
-		return nil
+		return nil, nil
 	}
 	all = append(all, &adminv1.Fix{Assumptions: larger})
 	fits := func(more *adminv1.Assumption) bool {
@@ -51,7 +52,14 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 			break
 		}
 	}
-	for _, stream := range slices.Compact([]string{first.full.Stream, largest(first.space)}) {
+	streams := slices.Compact([]string{first.full.Stream, largest(first.space)})
+	for _, stream := range streams {
+		if limit := w.sizeLimit(stream); fits(limit) {
+			size = &adminv1.Fix{Assumptions: []*adminv1.Assumption{limit}}
+			break
+		}
+	}
+	for _, stream := range streams {
 		keep := func(i int) *adminv1.Assumption {
 			return &adminv1.Assumption{Keep: &adminv1.KeepAssumption{Stream: stream, MaxAge: durationpb.New(roundAges[i])}}
 		}
@@ -60,7 +68,7 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 			break
 		}
 	}
-	return all
+	return all, size
 }
 
 // largest returns the name of the logs that hold most.

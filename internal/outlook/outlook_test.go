@@ -295,6 +295,7 @@ func TestWrongAssumptions(t *testing.T) {
 		"not NaN":                {{Traffic: math.NaN()}},
 		"not -2":                 {keep(0, day), keep(-2, 0)},
 		"not 1e+08":              {{Traffic: 1e4}, {Traffic: 1e4}},
+		"no tiered storage":      {{Keep: &adminv1.KeepAssumption{Stream: "orders", LocalBytes: 1}}},
 		"no limit":               {keep(2, 0)},
 		"either a factor or":     {keep(2, day)},
 		"between a second and":   {keep(0, -day)},
@@ -329,10 +330,60 @@ func TestReportTravels(t *testing.T) {
 }
 
 // The lowest limit holds on the disk, be it one of retention or of tiering.
-func TestMost(t *testing.T) {
-	for want, l := range map[float64]Limits{math.Inf(1): {Segment: 7}, 607: {MaxAge: time.Hour, MoveAge: time.Minute, Segment: 7}, 107: {MaxBytes: 900, MoveBytes: 100, MaxAge: time.Minute, Segment: 7}} {
-		if got := l.Most(10); got != want {
-			t.Errorf("%+v: %v bytes, want %v", l, got, want)
+func TestLowestLimit(t *testing.T) {
+	got := Limits{MaxAge: time.Hour, MoveAge: time.Minute, MaxBytes: 100, MoveBytes: 900}.log()
+	if got.MaxAge != time.Minute || got.MaxBytes != 100 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestFittingSize(t *testing.T) {
+	log := func(name string, has, rate float64) forecast.Log {
+		return forecast.Log{Name: name, In: forecast.Present([]float64{rate}), Share: forecast.Share{Usual: 1}, Held: []forecast.Aged{{Bytes: has}}, Segment: 100}
+	}
+	busy := log("orders", 1000, 50)
+	for name, x := range map[string]struct {
+		logs []forecast.Log
+		want float64
+	}{
+		"one replica":       {[]forecast.Log{busy}, 9000*.9 - 200},
+		"two replicas":      {[]forecast.Log{busy, busy}, 10000*.9/2 - 200},
+		"a quiet partition": {[]forecast.Log{busy, log("orders", 1000, 0)}, 10000*.9 - 1000 - 200},
+		"another stream":    {[]forecast.Log{busy, log("clicks", 500, 1)}, (9000-3600)*.9 - 200},
+	} {
+		if got := fittingSize(&forecast.Space{Free: 8000, Logs: x.logs, Within: time.Hour}, "orders"); math.Abs(got-x.want) > 1 {
+			t.Errorf("%s: %v, want %v", name, got, x.want)
 		}
+	}
+}
+
+// The forecast offers the size that the fullest node gives the judge, in the form that suits the stream.
+func TestSizeFix(t *testing.T) {
+	const want = 47 << 30 // 90% of 15 hours
+	c := three.cluster()
+	fix := ask(t, c).SizeFix.Assumptions[0]
+	if own := c.Nodes[0].Report.SizeLimits("orders"); fix.Keep.MaxBytes != want || own[0].Bytes != want {
+		t.Errorf("the fix is %v, and the node says %v", fix, own)
+	}
+	if got := summary(ask(t, c, fix)) + ", " + summary(ask(t, c, fix, keep(2, 0))); got != "- - -; majority -; over [], 5.0 - -; majority -; over []" {
+		t.Errorf("with the limit, and with twice as much: %s", got)
+	}
+	c.Partitions[0].KeepsWhenFull = true
+	if got := ask(t, c).SizeFix; got != nil {
+		t.Errorf("for a stream that keeps its records: %v", got)
+	}
+	c.Partitions[0].Tiered = true
+	if got := ask(t, c).SizeFix.Assumptions[0].Keep; got.LocalBytes != want || got.MaxBytes != 0 {
+		t.Errorf("for a tiered stream: %v", got)
+	}
+}
+
+// An assumed size limit also deletes records that a consumer has not processed.
+func TestSizeLimitOfReaders(t *testing.T) {
+	c := withReaders(map[string]float64{"stopped": 0})
+	c.Nodes[1].Report.Streams[0].LeftPerByte = .01
+	got := ask(t, c, &assumption{Keep: &adminv1.KeepAssumption{Stream: "orders", MaxBytes: 3 * 360_000 * 100}})
+	if in := hours(got.FirstLoss.GetLosesTime()); in != "2.0" {
+		t.Errorf("it loses records in %s hours", in)
 	}
 }

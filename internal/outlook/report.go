@@ -6,7 +6,7 @@
 package outlook
 
 import (
-	"math"
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -25,6 +25,14 @@ type Report struct {
 	In      *forecast.Forecast // bytes a second that it will store; nil if it does not know yet
 	Proven  float64            // the highest rate that it has stored without trouble
 	Streams []Stream
+
+	Warning Warning `json:"-"`
+}
+
+// Warning is what the judge gets of a Report.
+type Warning struct {
+	Filling *adminv1.DiskForecast // nil unless the present rate continues, and fills the disk within a day
+	Limits  []*adminv1.SizeLimit
 }
 
 // Stream is what a node has of one stream.
@@ -35,6 +43,9 @@ type Stream struct {
 	In       *forecast.Forecast    `json:",omitempty"` // bytes a second that it will store; only if it has Readers
 	Basis    adminv1.ForecastBasis `json:",omitempty"` // of In
 	Readers  []Reader              `json:",omitempty"`
+
+	// LeftPerByte is how many records the partitions that the node leads keep for each byte of a size limit; only with Readers.
+	LeftPerByte float64 `json:",omitempty"`
 }
 
 // Replica is the log of one partition on one node.
@@ -55,11 +66,12 @@ type Reader struct {
 
 // Limits say how large the log of a replica gets. 0 is no limit.
 type Limits struct {
-	MaxAge    time.Duration `json:",omitempty"` // of retention
-	MaxBytes  float64       `json:",omitempty"` // of retention, by size or by number
-	MoveAge   time.Duration `json:",omitempty"` // older records move to the object store
-	MoveBytes float64       `json:",omitempty"` // records beyond that move to the object store, or compaction removes as much as arrives
-	Segment   float64       // bytes of the largest segment
+	MaxAge     time.Duration `json:",omitempty"` // of retention
+	MaxBytes   float64       `json:",omitempty"` // of retention, by size or by number
+	CountBytes float64       `json:",omitempty"` // of retention by number alone
+	MoveAge    time.Duration `json:",omitempty"` // older records move to the object store
+	MoveBytes  float64       `json:",omitempty"` // records beyond that move to the object store, or compaction removes as much as arrives
+	Segment    float64       // bytes of the largest segment
 }
 
 // Lower returns the lower of two limits, of which 0 means none.
@@ -73,15 +85,6 @@ func Lower[T time.Duration | float64](a, b T) T {
 // log returns a log with the limits that hold on the disk.
 func (l Limits) log() forecast.Log {
 	return forecast.Log{MaxAge: Lower(l.MaxAge, l.MoveAge), MaxBytes: Lower(l.MaxBytes, l.MoveBytes), Segment: l.Segment}
-}
-
-// Most is the size at which the log stops growing if it gets rate bytes a second. It is infinite if nothing limits the log.
-func (l Limits) Most(rate float64) float64 {
-	log := l.log()
-	if log.MaxBytes == 0 && log.MaxAge == 0 {
-		return math.Inf(1)
-	}
-	return Lower(log.MaxBytes, rate*log.MaxAge.Seconds()) + log.Segment
 }
 
 // Bytes is the size of the log.
@@ -99,10 +102,13 @@ type held struct {
 	report *Report
 }
 
+// noTraffic stands in for the forecast of a node that has none.
+var noTraffic = new(forecast.Forecast)
+
 // log returns the log of the replica under the assumptions.
 func (h held) log(a *assumed) forecast.Log {
 	l := a.limits(h.stream.Name, h.Limits).log()
-	l.Name, l.In, l.Share, l.Held = h.stream.Name, h.report.In, h.stream.Share.Times(h.Part*a.traffic), h.Held
+	l.Name, l.In, l.Share, l.Held = h.stream.Name, cmp.Or(h.report.In, noTraffic), h.stream.Share.Times(h.Part*a.traffic), h.Held
 	return l
 }
 
@@ -119,13 +125,17 @@ func (r *Report) replicas() (all []held) {
 
 // Disk returns the forecast of the node's disk. In must not be nil.
 func (r *Report) Disk() *adminv1.DiskForecast {
-	a, space := nothingAssumed(), forecast.Space{Free: r.Free}
+	return diskForecast(r.Time, r.Free, r.space().Full())
+}
+
+func (r *Report) space() *forecast.Space {
+	a, space := nothingAssumed(), &forecast.Space{Free: r.Free}
 	for _, h := range r.replicas() {
 		if !h.Joining {
 			space.Logs = append(space.Logs, h.log(a))
 		}
 	}
-	return diskForecast(r.Time, space.Free, space.Full())
+	return space
 }
 
 // Consumers returns the forecasts of the node's consumers.

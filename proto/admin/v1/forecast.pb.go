@@ -7,13 +7,14 @@
 package adminv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -83,7 +84,9 @@ type GetClusterForecastResponse struct {
 	// The lowest speed at which that consumer loses none, in records a second. 0 if no speed is enough.
 	NeededSpeed float64 `protobuf:"fixed64,6,opt,name=needed_speed,json=neededSpeed,proto3" json:"needed_speed,omitempty"`
 	// The smallest changes with which no disk is expected to be full within the horizon. Each is enough by itself. Empty if no disk is.
-	Fixes         []*Fix `protobuf:"bytes,7,rep,name=fixes,proto3" json:"fixes,omitempty"`
+	Fixes []*Fix `protobuf:"bytes,7,rep,name=fixes,proto3" json:"fixes,omitempty"`
+	// One more such change: a size limit for one stream, with some headroom. Missing if none is enough.
+	SizeFix       *Fix `protobuf:"bytes,8,opt,name=size_fix,json=sizeFix,proto3" json:"size_fix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,6 +170,13 @@ func (x *GetClusterForecastResponse) GetFixes() []*Fix {
 	return nil
 }
 
+func (x *GetClusterForecastResponse) GetSizeFix() *Fix {
+	if x != nil {
+		return x.SizeFix
+	}
+	return nil
+}
+
 // Assumption is one change of the cluster. Set exactly one field.
 type Assumption struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -176,7 +186,7 @@ type Assumption struct {
 	AddNodes uint32 `protobuf:"varint,2,opt,name=add_nodes,json=addNodes,proto3" json:"add_nodes,omitempty"`
 	// All streams get so many times their traffic: more than 0, and at most a million.
 	Traffic float64 `protobuf:"fixed64,3,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// A stream keeps its records for another time.
+	// A stream keeps its records for another time, or up to another size.
 	Keep *KeepAssumption `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
 	// The disk of a node is larger.
 	AddDisk       *DiskAssumption `protobuf:"bytes,5,opt,name=add_disk,json=addDisk,proto3" json:"add_disk,omitempty"`
@@ -249,7 +259,7 @@ func (x *Assumption) GetAddDisk() *DiskAssumption {
 	return nil
 }
 
-// KeepAssumption changes the retention of a stream. Set either factor or max_age.
+// KeepAssumption changes the retention of a stream. Set exactly one field besides stream.
 type KeepAssumption struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -257,7 +267,11 @@ type KeepAssumption struct {
 	// Multiplies the stream's limits of age, size and number: more than 0, and at most a million.
 	Factor float64 `protobuf:"fixed64,2,opt,name=factor,proto3" json:"factor,omitempty"`
 	// Replaces the stream's limit of age.
-	MaxAge        *durationpb.Duration `protobuf:"bytes,3,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	MaxAge *durationpb.Duration `protobuf:"bytes,3,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	// Replaces the size limit of each partition. Not for a stream with keeps_when_full.
+	MaxBytes uint64 `protobuf:"varint,4,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// Replaces the bytes that stay on disk in each partition. Only for a stream with tiered storage.
+	LocalBytes    uint64 `protobuf:"varint,5,opt,name=local_bytes,json=localBytes,proto3" json:"local_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -311,6 +325,20 @@ func (x *KeepAssumption) GetMaxAge() *durationpb.Duration {
 		return x.MaxAge
 	}
 	return nil
+}
+
+func (x *KeepAssumption) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *KeepAssumption) GetLocalBytes() uint64 {
+	if x != nil {
+		return x.LocalBytes
+	}
+	return 0
 }
 
 // DiskAssumption enlarges the disk of a node.
@@ -686,7 +714,7 @@ const file_admin_v1_forecast_proto_rawDesc = "" +
 	"\n" +
 	"\x17admin/v1/forecast.proto\x12\x11tidewire.admin.v1\x1a\x13admin/v1/node.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\\\n" +
 	"\x19GetClusterForecastRequest\x12?\n" +
-	"\vassumptions\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.AssumptionR\vassumptions\"\x92\x03\n" +
+	"\vassumptions\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.AssumptionR\vassumptions\"\xc5\x03\n" +
 	"\x1aGetClusterForecastResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x123\n" +
 	"\ahorizon\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\x124\n" +
@@ -695,18 +723,22 @@ const file_admin_v1_forecast_proto_rawDesc = "" +
 	"\n" +
 	"first_loss\x18\x05 \x01(\v2#.tidewire.admin.v1.ConsumerForecastR\tfirstLoss\x12!\n" +
 	"\fneeded_speed\x18\x06 \x01(\x01R\vneededSpeed\x12,\n" +
-	"\x05fixes\x18\a \x03(\v2\x16.tidewire.admin.v1.FixR\x05fixes\"\xd5\x01\n" +
+	"\x05fixes\x18\a \x03(\v2\x16.tidewire.admin.v1.FixR\x05fixes\x121\n" +
+	"\bsize_fix\x18\b \x01(\v2\x16.tidewire.admin.v1.FixR\asizeFix\"\xd5\x01\n" +
 	"\n" +
 	"Assumption\x12\x1b\n" +
 	"\tlose_node\x18\x01 \x01(\x04R\bloseNode\x12\x1b\n" +
 	"\tadd_nodes\x18\x02 \x01(\rR\baddNodes\x12\x18\n" +
 	"\atraffic\x18\x03 \x01(\x01R\atraffic\x125\n" +
 	"\x04keep\x18\x04 \x01(\v2!.tidewire.admin.v1.KeepAssumptionR\x04keep\x12<\n" +
-	"\badd_disk\x18\x05 \x01(\v2!.tidewire.admin.v1.DiskAssumptionR\aaddDisk\"t\n" +
+	"\badd_disk\x18\x05 \x01(\v2!.tidewire.admin.v1.DiskAssumptionR\aaddDisk\"\xb2\x01\n" +
 	"\x0eKeepAssumption\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x16\n" +
 	"\x06factor\x18\x02 \x01(\x01R\x06factor\x122\n" +
-	"\amax_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\":\n" +
+	"\amax_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
+	"\tmax_bytes\x18\x04 \x01(\x04R\bmaxBytes\x12\x1f\n" +
+	"\vlocal_bytes\x18\x05 \x01(\x04R\n" +
+	"localBytes\":\n" +
 	"\x0eDiskAssumption\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xb7\x01\n" +
@@ -772,23 +804,24 @@ var file_admin_v1_forecast_proto_depIdxs = []int32{
 	7,  // 4: tidewire.admin.v1.GetClusterForecastResponse.majority_loss:type_name -> tidewire.admin.v1.MajorityLoss
 	11, // 5: tidewire.admin.v1.GetClusterForecastResponse.first_loss:type_name -> tidewire.admin.v1.ConsumerForecast
 	8,  // 6: tidewire.admin.v1.GetClusterForecastResponse.fixes:type_name -> tidewire.admin.v1.Fix
-	3,  // 7: tidewire.admin.v1.Assumption.keep:type_name -> tidewire.admin.v1.KeepAssumption
-	4,  // 8: tidewire.admin.v1.Assumption.add_disk:type_name -> tidewire.admin.v1.DiskAssumption
-	10, // 9: tidewire.admin.v1.KeepAssumption.max_age:type_name -> google.protobuf.Duration
-	12, // 10: tidewire.admin.v1.NodeOutlook.forecast:type_name -> tidewire.admin.v1.Forecast
-	6,  // 11: tidewire.admin.v1.NodeOutlook.peak:type_name -> tidewire.admin.v1.Peak
-	9,  // 12: tidewire.admin.v1.Peak.time:type_name -> google.protobuf.Timestamp
-	9,  // 13: tidewire.admin.v1.MajorityLoss.time:type_name -> google.protobuf.Timestamp
-	9,  // 14: tidewire.admin.v1.MajorityLoss.early_time:type_name -> google.protobuf.Timestamp
-	9,  // 15: tidewire.admin.v1.MajorityLoss.late_time:type_name -> google.protobuf.Timestamp
-	2,  // 16: tidewire.admin.v1.Fix.assumptions:type_name -> tidewire.admin.v1.Assumption
-	0,  // 17: tidewire.admin.v1.ForecastService.GetClusterForecast:input_type -> tidewire.admin.v1.GetClusterForecastRequest
-	1,  // 18: tidewire.admin.v1.ForecastService.GetClusterForecast:output_type -> tidewire.admin.v1.GetClusterForecastResponse
-	18, // [18:19] is the sub-list for method output_type
-	17, // [17:18] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	8,  // 7: tidewire.admin.v1.GetClusterForecastResponse.size_fix:type_name -> tidewire.admin.v1.Fix
+	3,  // 8: tidewire.admin.v1.Assumption.keep:type_name -> tidewire.admin.v1.KeepAssumption
+	4,  // 9: tidewire.admin.v1.Assumption.add_disk:type_name -> tidewire.admin.v1.DiskAssumption
+	10, // 10: tidewire.admin.v1.KeepAssumption.max_age:type_name -> google.protobuf.Duration
+	12, // 11: tidewire.admin.v1.NodeOutlook.forecast:type_name -> tidewire.admin.v1.Forecast
+	6,  // 12: tidewire.admin.v1.NodeOutlook.peak:type_name -> tidewire.admin.v1.Peak
+	9,  // 13: tidewire.admin.v1.Peak.time:type_name -> google.protobuf.Timestamp
+	9,  // 14: tidewire.admin.v1.MajorityLoss.time:type_name -> google.protobuf.Timestamp
+	9,  // 15: tidewire.admin.v1.MajorityLoss.early_time:type_name -> google.protobuf.Timestamp
+	9,  // 16: tidewire.admin.v1.MajorityLoss.late_time:type_name -> google.protobuf.Timestamp
+	2,  // 17: tidewire.admin.v1.Fix.assumptions:type_name -> tidewire.admin.v1.Assumption
+	0,  // 18: tidewire.admin.v1.ForecastService.GetClusterForecast:input_type -> tidewire.admin.v1.GetClusterForecastRequest
+	1,  // 19: tidewire.admin.v1.ForecastService.GetClusterForecast:output_type -> tidewire.admin.v1.GetClusterForecastResponse
+	19, // [19:20] is the sub-list for method output_type
+	18, // [18:19] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_forecast_proto_init() }
