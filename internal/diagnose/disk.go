@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/units"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const (
@@ -41,6 +43,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		s.explainWeakened(f.because("It goes on by itself when there is space."), n)
 		if used := s.streamBytes(n); used+n.Disk.GetFreeBytes() >= n.DiskFloor {
 			stream = a.LargestStream
+			f.shares(n, stream, "The disks of %s are almost full, so these nodes store no records.")
 		} else {
 			f.because("Its streams use only %s, so keeping less of them would not be enough.", prose.Size(used))
 		}
@@ -49,29 +52,85 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
 			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
 		stream, f.left = a.FillingStream, a.FullAfter.AsDuration()
+		f.shares(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.left)+" if the present rate goes on.")
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
 		at, will := forecast.FullTime, "will probably be"
 		if at == nil {
 			at, will = forecast.AlarmTime, "may be"
 		}
-		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.Now)).
+		when := prose.When(prose.TimeOf(at.AsTime()), s.Now)
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, when).
+			shares(n, forecast.Stream, "The disks of %s are filling. The first "+will+" full "+when+".").
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
 		stream, f.left = forecast.Stream, forecast.AlarmTime.AsTime().Sub(s.Now)
 	default:
 		return
 	}
+	f.do("Enlarge the disk, or remove other files from it.")
+	if len(s.Deleted) > 0 {
+		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
+	}
 	if st := s.Named[stream]; st != nil {
 		if a.DiskFull {
 			f.because("Stream %s uses most, %s, and %s.", stream, prose.Size(a.LargestBytes), st.keeps())
 		} else {
-			f.because("Stream %s grows most, and %s.", stream, st.keeps())
+			f.because("Stream %s grows most, and %s.", stream, st.keeps()).
+				do("See which clients publish most to it:", "client", "ls", "--stream", stream, "--sort", "publish-bytes")
 		}
-		f.do("Keep less of the stream, which deletes its oldest records:", "stream", "edit", stream, "--max-bytes", "SIZE")
+		s.adviseLimit(f, n, st)
 	}
-	if len(s.Deleted) > 0 {
-		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
+}
+
+// sizeLimit returns the limit with which a stream fits the disk of n, and those of the other nodes for which a limit is
+// enough. It is nil if n has named none.
+func (s *Snapshot) sizeLimit(n *Node, st *Stream) (least *adminv1.SizeLimit) {
+	of := func(n *Node) *adminv1.SizeLimit {
+		for _, l := range n.Activity.GetSizeLimits() {
+			if l.Stream == st.Name {
+				return l
+			}
+		}
+		return nil
 	}
-	f.do("Enlarge the disk, or remove other files from it.")
+	least = of(n)
+	for _, other := range s.Nodes {
+		if l := of(other); l.GetBytes() > 0 && l.Bytes < least.GetBytes() {
+			least = l
+		}
+	}
+	return least
+}
+
+// adviseLimit offers the size limit that fits, or says why none helps.
+func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
+	limit := s.sizeLimit(n, st)
+	tiered := st.Tiering.GetAfter().AsDuration() > 0 || st.Tiering.GetLocalBytes() > 0
+	flag, has := "--max-bytes", st.Retention.GetMaxBytes()
+	text := "Keep only as much of each partition as fits%s, which deletes the oldest records:"
+	if tiered {
+		flag, has = "--tier-bytes", st.Tiering.LocalBytes
+		text = "Keep only as much of each partition on disk as fits%s. The rest moves to the object store:"
+	}
+	switch {
+	case tiered && slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unmoved != "" }):
+		f.because("Its old records cannot move to the object store.")
+	case st.Restoring && st.Mirror == nil, !tiered && (st.Sealed || st.KeepsWhenFull):
+		f.because("A size limit cannot free any of its space.")
+	case limit == nil: // an older version, or the disk has only just become full
+		f.do("See which retention fits:", "forecast")
+	case limit.Bytes == 0:
+		f.because("No size limit for it is enough: the other streams need room, and each partition needs two segments of %s (storage.segment-bytes).",
+			prose.Size(n.Activity.SegmentBytes)).do("See which other changes are enough:", "forecast")
+		f.common.cause += " without a limit" // the limit of the other nodes does not help this one
+	case has > 0 && has <= limit.Bytes:
+		f.because("Its size limit fits the disk.")
+	default:
+		lasts := ""
+		if d := limit.Lasts.AsDuration(); d < fullLater {
+			lasts = " for " + prose.Duration(d) + " while the other streams grow"
+		}
+		f.do(fmt.Sprintf(text, lasts), "stream", "edit", st.Name, flag, units.BytesText(int64(limit.Bytes)))
+	}
 }
 
 // streamBytes is at most how much the streams use of the disk of a node.
@@ -114,7 +173,8 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	case slower:
 		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
 	case sync >= slowSync:
-		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync)).
+			shares(n, "", "The disks of %s are slow: a sync takes "+prose.Span(slowSync)+" or more.")
 	}
 	switch {
 	case f != nil:
@@ -127,6 +187,7 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 		}
 	case a.PublishMemory >= busyMemory && !s.outage():
 		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).after(burstPatience).
+			shares(n, "", "Publishes arrive faster than %s can store them.").
 			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
 			do("See which streams get most:", "top", "streams").do("See which clients publish most:", "client", "ls", "--node", n.Id, "--sort", "publish-bytes")
 	}
@@ -145,6 +206,7 @@ func (s *Snapshot) examineDeleting(found *Findings, n *Node) {
 	}
 	if _, _, differ := s.clocks(); n.Activity.ClockDistrusted && !differ {
 		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
+			shares(n, "", "No records are deleted for their age, and no deleted streams are purged, on %s.").
 			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node goes on when the clocks agree and have been steady for a while.").
 			do("Correct the clocks if they are wrong.")
 	}

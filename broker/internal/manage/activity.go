@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -27,7 +26,6 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 	node.DiskForecast, node.ConsumerForecasts = warnings(mg.lastForecast.Load())
 	out := &placement.NodeActivity{Replicas: make(map[uint64]replica.Rates)}
 	sizes := make(map[string]uint64)
-	var growing []forecast.Growth
 	for _, p := range mg.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue
@@ -42,12 +40,12 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 		if sizes[name] += uint64(size); sizes[name] > node.LargestBytes {
 			node.LargestStream, node.LargestBytes = name, sizes[name]
 		}
-		if r.Written > 0 && !p.Joining.Load() { // a new replica grows fast only until it has caught up
-			growing = append(growing, forecast.Growth{Stream: name, Rate: r.Written, Most: limitsOf(p, segment).Most(r.Written) - float64(size)})
-		}
 	}
-	if after, stream := forecast.FullAtPresentRates(mg.freeBytes(), growing); after != forecast.Never && disk.Total > 0 {
-		node.FullAfter, node.FillingStream = durationpb.New(after), stream
+	if r := mg.reported.Load(); r != nil && disk.Total > 0 {
+		if f := r.Warning.Filling; f != nil {
+			node.FullAfter, node.FillingStream = durationpb.New(max(f.FullTime.AsTime().Sub(now), time.Second)), f.Stream
+		}
+		node.SizeLimits = r.Warning.Limits
 	}
 	out.Node, _ = proto.Marshal(node) // fails only for text that is not UTF-8, and names are ASCII
 	return out

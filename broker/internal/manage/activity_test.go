@@ -3,13 +3,13 @@
 package manage_test
 
 import (
-	"math"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -59,18 +59,18 @@ func TestMostBytes(t *testing.T) {
 	p := Connect(t, n)
 	for name, x := range map[string]struct {
 		keep wire.Retention
-		want float64
+		want outlook.Limits
 	}{
-		"all":  {wire.Retention{}, math.Inf(1)},
-		"age":  {wire.Retention{MaxAge: time.Hour}, 36_000 + 7},
-		"both": {wire.Retention{MaxAge: time.Hour, MaxBytes: 5000}, 5000 + 7},
+		"all":  {wire.Retention{}, outlook.Limits{Segment: 7}},
+		"age":  {wire.Retention{MaxAge: time.Hour}, outlook.Limits{MaxAge: time.Hour, Segment: 7}},
+		"both": {wire.Retention{MaxAge: time.Hour, MaxBytes: 5000}, outlook.Limits{MaxAge: time.Hour, MaxBytes: 5000, Segment: 7}},
 	} {
 		part, err := n.Replicas.Find(p.Create(wire.CreateStream{Name: name, Retention: x.keep}).ID, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := manage.LimitsOf(part, 7).Most(10); got != x.want {
-			t.Errorf("%s: %v bytes, want %v", name, got, x.want)
+		if got := manage.LimitsOf(part, 7); got != x.want {
+			t.Errorf("%s: %+v, want %+v", name, got, x.want)
 		}
 	}
 }

@@ -43,3 +43,5 @@ func (mg *Manager) AdminNode() *adminNode         { return &adminNode{manager: m
 func (mg *Manager) JudgeNow() { mg.judge() }
 
 func (mg *Manager) NoteHistory() { mg.noteHistory() }
+
+func (mg *Manager) Activity(now time.Time) []byte { return mg.activity(now).Node }

@@ -10,14 +10,23 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const (
 	// forecastLook is how often the node reads its counters.
 	forecastLook = 5 * time.Second
+	// A node with many replicas waits between two forecasts: replicaPause for each, and at most longestPause.
+	replicaPause = 5 * time.Millisecond
+	longestPause = 15 * time.Second
+	// rateDrift is the part of the traffic that has to change for a forecast before the minute is over.
+	rateDrift = .1
+	// presentWarns is how far warnings look ahead with the present rate.
+	presentWarns = 24 * time.Hour
 
 	presentBasis = adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
 	learnedBasis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
@@ -29,8 +38,17 @@ type forecasts struct {
 	meter
 	history
 	lesson *lesson // nil before the first forecast
-	full   bool    // the disk was full at the last forecast
-	failed bool    // the rates could not be kept the last time
+	last   premises
+	failed bool // the rates could not be kept the last time
+}
+
+// premises is what the last forecast rests on.
+type premises struct {
+	time          time.Time
+	catalog       *cluster.State
+	rates         map[uint64]float64 // of meter.paces
+	full, hasRate bool
+	fills         bool // the present rate fills the disk within presentWarns
 }
 
 // openForecasts reads the rates that the node has kept. Without them it begins anew: no error here stops a node.
@@ -53,7 +71,9 @@ func (mg *Manager) RunForecasts() {
 	tick := time.NewTicker(forecastLook)
 	defer tick.Stop()
 	for {
-		f.look(time.Now())
+		if r := mg.reported.Load(); r == nil || !r.Time.After(time.Now()) { // never replaces a later forecast; the clock is monotonic
+			f.look(time.Now())
+		}
 		select {
 		case <-tick.C:
 		case <-mg.Ctx.Done():
@@ -63,7 +83,7 @@ func (mg *Manager) RunForecasts() {
 }
 
 // look reads the counters. It keeps their rates at each forecast.Step of the clock, and forecasts each minute, and when the
-// disk has become full or has room again.
+// forecast is outdated.
 func (f *forecasts) look(now time.Time) {
 	mg := f.manager
 	step, minuteOver := f.count(mg, now)
@@ -77,55 +97,94 @@ func (f *forecasts) look(now time.Time) {
 		}
 		f.failed = err != nil
 	}
-	if full := mg.freeBytes() < 0; minuteOver || f.lesson == nil || full != f.full {
-		f.full = full
+	if minuteOver || f.lesson == nil || f.outdated(now) {
 		f.update(now)
 	}
 }
 
-// update makes the forecast that others see.
+// outdated reports whether the premises of the last forecast have changed, or a warning may rest on it.
+func (f *forecasts) outdated(now time.Time) bool {
+	if f.last.full != (f.manager.freeBytes() < 0) || f.last.hasRate != f.hasRate() {
+		return true
+	}
+	if now.Sub(f.last.time) < min(time.Duration(len(f.written))*replicaPause, longestPause) {
+		return false
+	}
+	var all, changed float64
+	for id, p := range f.paces {
+		all, changed = all+f.last.rates[id], changed+math.Abs(p.Rate()-f.last.rates[id])
+	}
+	return f.last.full || f.last.fills || changed > rateDrift*all || f.last.catalog != f.manager.Catalog.State()
+}
+
+// update makes the one forecast that the admin API, the console, the metrics and the judge get.
 func (f *forecasts) update(now time.Time) {
 	mg := f.manager
+	f.last = premises{time: now, catalog: mg.Catalog.State(), rates: make(map[uint64]float64), hasRate: f.hasRate()}
+	for id, p := range f.paces {
+		f.last.rates[id] = p.Rate()
+	}
 	streams := f.streamsHere(now)
 	f.learn(streams, now)
-	window := f.window()
-	present := f.present(window, streams, now)
+	window, recent := f.window(), f.recentRates(streams, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
 	report := f.report(streams, window, now)
+	if f.last.full = report.Free < 0; window != nil && !window.troubled {
+		report.Proven = max(report.Proven, window.rate())
+	} else if window == nil && recent != nil && !mg.troubled() {
+		report.Proven = max(report.Proven, recent[len(recent)-1])
+	}
 
-	// Warnings rest on the learned forecast alone. The judge has its own rule for the present rate, which a burst does not satisfy.
-	var alarm *timestamppb.Timestamp
-	learned := f.lesson.all
+	chosen, learned := outcome{Report: report}, f.lesson.all
 	if learned != nil {
-		divide(report, learned, streams, func(s *streamHere) (float64, *forecast.Forecast) { return f.lesson.rates[s.ID], f.lesson.of[s.ID] })
-		out.Disk, out.Stored.Basis = report.Disk(), learnedBasis
-		alarm = out.Disk.AlarmTime
+		chosen = simulate(report, learned, streams, func(s *streamHere) (float64, *forecast.Forecast) { return f.lesson.rates[s.ID], f.lesson.of[s.ID] })
+		out.Stored.Basis = learnedBasis
 	}
-	if present != nil {
-		other := *report
-		divide(&other, present, streams, func(s *streamHere) (float64, *forecast.Forecast) { return forecast.PresentRate(s.recent), nil })
-		disk := other.Disk()
-		flood := disk.FullTime != nil && disk.FullTime.AsTime().Sub(now) < diagnose.FullSoon
-		if learned == nil || !learned.Record.BeatsPresent() || flood {
-			report, out.Disk, out.Stored.Basis = &other, disk, presentBasis
-		}
-		if !window.troubled {
-			report.Proven = max(report.Proven, present.Mean[0])
+	alarm := chosen.disk.GetAlarmTime() // long-range warnings rest on the learned forecast alone
+	if recent != nil {
+		if present := f.present(report, recent, streams); learned == nil || prefersPresent(present, chosen) {
+			chosen, out.Stored.Basis, f.last.fills = present, presentBasis, present.fullWithin(presentWarns)
 		}
 	}
-	if out.Disk == nil {
-		out.Stored.Reason, out.Stored.AnswerTime = "the node has not measured its rates for five minutes yet", timestamppb.New(f.windowFull())
+	if out.Disk = chosen.disk; out.Disk == nil {
+		out.Stored.Reason, out.Stored.AnswerTime = "the node has not measured its rates yet", timestamppb.New(now.Add(firstRate-f.counted))
 	} else {
 		if out.Disk.Warns, out.Disk.AlarmTime = warns(learned), nil; out.Disk.Warns {
 			out.Disk.AlarmTime = alarm
 		}
-		out.Consumers = report.Consumers()
-		describe(out.Stored, report.In, learned, now)
+		out.Consumers = chosen.Consumers()
+		describe(out.Stored, chosen.In, learned, now)
 	}
+	chosen.Warning = f.warning(chosen, streams)
 	if mg.Ctx.Err() == nil { // otherwise some forecasts are missing
-		mg.reported.Store(report)
+		mg.reported.Store(chosen.Report)
 		mg.lastForecast.Store(out)
 	}
+}
+
+// warning returns what the judge gets of an outcome. A burst stays in the present rate for minutes, but the judge sees it
+// only while it lasts.
+func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning) {
+	if f.last.full || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
+		w.Limits = o.SizeLimits(o.disk.GetStream())
+	}
+	if !f.last.fills || f.last.full {
+		return w
+	}
+	lasting, within := outcome{Report: new(*o.Report)}, presentWarns
+	lasting.Streams = slices.Clone(o.Streams)
+	for i, s := range streams {
+		if pace := f.paces[s.ID]; !pace.Continues() {
+			lasting.Streams[i].Share = forecast.Share{}
+		}
+	}
+	if o.disk.Warns {
+		within = diagnose.FullSoon
+	}
+	if lasting.disk = lasting.Disk(); lasting.fullWithin(within) {
+		w.Filling = o.disk
+	}
+	return w
 }
 
 // warns reports whether a learned forecast, which may be nil, is good enough for warnings.
@@ -170,17 +229,18 @@ func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adm
 // measureForecast adds the forecast to the metrics.
 func (mg *Manager) measureForecast(s *telemetry.State) {
 	f := mg.lastForecast.Load()
-	disk, consumers := warnings(f)
-	if disk == nil {
-		return
-	}
 	until := func(t *timestamppb.Timestamp) float64 {
 		if t == nil {
 			return math.Inf(1)
 		}
 		return max(time.Until(t.AsTime()).Seconds(), 0)
 	}
-	out := &telemetry.Forecast{DiskFull: until(disk.AlarmTime), Peak: slices.Max(f.Stored.Mean), Error: f.Stored.Error}
+	if f.GetDisk() == nil {
+		return
+	}
+	disk, consumers := warnings(f)
+	out := &telemetry.Forecast{DiskLeft: until(f.Disk.FullTime), Unlearned: disk == nil,
+		DiskFull: until(disk.GetAlarmTime()), Peak: slices.Max(f.Stored.Mean), Error: f.Stored.Error}
 	for _, c := range consumers {
 		out.Losses = append(out.Losses, telemetry.Loss{Stream: c.Stream, Consumer: c.Consumer, Until: until(c.LosesTime)})
 	}

@@ -96,8 +96,8 @@ func warned(t *testing.T, n *node.Node) *adminv1.NodeActivity {
 	return Examined(t, n).Nodes[0].Activity
 }
 
-// A new node says when it will answer. After five minutes, wherever they lie on the clock, it forecasts its disk and its consumers from the
-// present rate. The judge gets none of that.
+// A new node forecasts its disk from the present rate. After five minutes, wherever they lie on the clock, it also forecasts
+// its consumers. The judge gets no learned forecast.
 func TestForecastAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	n, part := startOrders(t, wire.Retention{MaxAge: 24 * time.Hour})
@@ -105,9 +105,10 @@ func TestForecastAfterFiveMinutes(t *testing.T) {
 	for _, offset := range []time.Duration{0, 100 * time.Second, 290 * time.Second} {
 		began, rate := halfHour().Add(offset), fillingIn(n, 10*time.Hour)
 		f := drive(n, began)
-		if got := f.pass(4, part, rate); got.Disk != nil || got.Stored.Reason == "" || !got.Stored.AnswerTime.AsTime().Equal(began.Add(5*time.Minute)) {
-			t.Errorf("after four minutes: %v", got)
+		if got := f.pass(0, part, rate); got.Disk != nil || got.Stored.Reason == "" || !got.Stored.AnswerTime.AsTime().Equal(began.Add(15*time.Second)) {
+			t.Errorf("at the start: %v", got)
 		}
+		f.pass(4, part, rate)
 		got := f.pass(1, part, rate)
 		if d := got.Disk; got.Stored.Basis != adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE || !fillsBy(got, rate) || d.Stream != "orders" ||
 			!d.EarlyTime.AsTime().Before(d.FullTime.AsTime()) || d.AlarmTime != nil || len(got.Stored.Past) != 1 {

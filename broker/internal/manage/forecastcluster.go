@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -55,8 +56,10 @@ func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 		}
 	}
 	for _, st := range state.Living() {
+		keeps := streamrules.RulesOf(st).KeepsWhenFull()
 		for i, p := range st.Partitions {
 			c.Partitions = append(c.Partitions, outlook.Partition{Stream: st.Name, Number: uint32(i), Group: p.Group, Limited: st.Retention != wire.Retention{}, Sealed: st.Sealed,
+				Tiered: st.Tiering.Moves(), KeepsWhenFull: keeps,
 				Nodes: slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(p.Joining, id) || state.GivenUp(id) })})
 		}
 	}

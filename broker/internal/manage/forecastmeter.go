@@ -2,24 +2,29 @@ package manage
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/outlook"
 )
 
 const (
-	// windowMinutes is the time over which the node measures its present rates.
+	// windowMinutes is the time over which the node measures the speeds of consumers, and the rate that it has proven.
 	windowMinutes = int(forecast.Step / time.Minute)
+	// firstRate is how long the node must have counted for a present rate.
+	firstRate = 15 * time.Second
 	// shortestSample is how long the node must have counted for a rate that it keeps.
 	shortestSample = time.Minute
 	// longestCatchUp is for how long after its start a node may take what its replicas fetch for records that they have missed.
 	longestCatchUp = time.Hour
 )
 
-// meter counts the traffic of this node, in the steps of the clock for the history, and in minutes since its start for the present rates.
+// meter counts the traffic of this node: in the steps of the clock for the history, in minutes since its start for the
+// window, and at each look for the present rates.
 type meter struct {
 	began, looked time.Time
 	written       map[*replica.Partition]int64 // Partition.Written at the last look, of the replicas that had arrived
@@ -28,6 +33,11 @@ type meter struct {
 	step, minute           *tally // under way
 	stepBegan, minuteBegan time.Time
 	minutes                []*tally // the last ones in which something was counted, at most windowMinutes
+
+	counted time.Duration
+	paces   map[uint64]outlook.Pace // bytes a second of one replica, by the number of the stream
+	room    float64                 // the free bytes and those of the logs, at the last look
+	drain   outlook.Pace            // bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
 }
 
 // finisher is a consumer in a partition.
@@ -72,7 +82,8 @@ func (t *tally) add(other *tally) {
 }
 
 func newMeter(now time.Time) meter {
-	return meter{began: now, looked: now, stepBegan: now, minuteBegan: now, step: newTally(), minute: newTally()}
+	return meter{began: now, looked: now, stepBegan: now, minuteBegan: now, step: newTally(), minute: newTally(),
+		paces: make(map[uint64]outlook.Pace)}
 }
 
 // count reads the counters. It returns the tally of a forecast.Step if one has ended, and whether a minute has.
@@ -80,11 +91,14 @@ func newMeter(now time.Time) meter {
 // It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the replicas catch up after
 // the start, and if the machine was suspended.
 func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool) {
-	took := now.Sub(m.looked)
+	took, room := now.Sub(m.looked), m.room
 	catchesUp := now.Sub(m.began) < longestCatchUp && mg.placer.CheckReplicas() != nil
 	if t := m.read(mg, took.Seconds()); took > 0 && took <= 2*forecast.Step && !catchesUp && !mg.disk.Space.Stays.Load() {
 		m.step.add(t)
 		m.minute.add(t)
+		m.addPaces(t)
+		m.drain.Add((room-m.room)/t.seconds, t.seconds)
+		m.counted += took
 	}
 	m.looked = now
 	if minuteOver = now.Sub(m.minuteBegan) >= time.Minute-forecastLook/2; minuteOver {
@@ -102,12 +116,26 @@ func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool)
 	return step, minuteOver
 }
 
+// addPaces adds a look to the present rates, and forgets the streams that have left the node.
+func (m *meter) addPaces(t *tally) {
+	maps.DeleteFunc(m.paces, func(id uint64, _ outlook.Pace) bool { return t.streams[id].seconds == 0 })
+	for id, c := range t.streams {
+		p := m.paces[id]
+		p.Add(c.amount/c.replicaSeconds, c.seconds)
+		m.paces[id] = p
+	}
+}
+
 // read returns what has happened since the last look. A replica counts from the look after its arrival: what it has copied is no traffic.
 func (m *meter) read(mg *Manager, seconds float64) *tally {
 	t := newTally()
 	t.seconds, t.troubled = seconds, mg.troubled()
 	written, finished := make(map[*replica.Partition]int64), make(map[finisher]uint64)
+	m.room = mg.freeBytes()
 	for _, p := range mg.replicas.Partitions.All() {
+		if !p.Gone.Load() {
+			m.room += float64(p.Raft.Log().Bounds().Bytes)
+		}
 		if p.Gone.Load() || p.Joining.Load() {
 			continue
 		}
@@ -144,9 +172,12 @@ func (m *meter) window() *tally {
 	return sum
 }
 
-// windowFull is when window returns a tally, at the earliest.
-func (m *meter) windowFull() time.Time {
-	return m.minuteBegan.Add(time.Duration(windowMinutes-len(m.minutes)) * time.Minute)
+// rate is the bytes a second of all streams.
+func (t *tally) rate() (rate float64) {
+	for _, c := range t.streams {
+		rate += c.amount / t.seconds
+	}
+	return rate
 }
 
 // troubled reports whether the judge has found that this node does not keep up with what it has to store.

@@ -3,10 +3,14 @@ package manage
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/outlook"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // forecastStreams is how many streams have a learned forecast of their own. The others have their share in that of the node.
@@ -59,24 +63,74 @@ func (f *forecasts) learn(streams []*streamHere, now time.Time) {
 	f.lesson = l
 }
 
-// present returns the forecast of the node from the present rate, and sets the rates of the streams. It returns nil if window is.
-func (f *forecasts) present(window *tally, streams []*streamHere, now time.Time) *forecast.Forecast {
-	if window == nil {
+// outcome is a report, and when the disk is full by it.
+type outcome struct {
+	*outlook.Report
+	disk *adminv1.DiskForecast
+}
+
+// simulate returns the outcome of a copy of r. in and rate are as for divide.
+func simulate(r *outlook.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) outcome {
+	r = new(*r)
+	divide(r, in, streams, rate)
+	return outcome{r, r.Disk()}
+}
+
+func (o outcome) fullWithin(d time.Duration) bool {
+	return o.disk.GetFullTime() != nil && o.disk.FullTime.AsTime().Sub(o.Time) < d
+}
+
+// recentRates returns the rates of the node for forecast.Present, and sets those of the streams. It returns nil until the
+// node has a present rate.
+func (f *forecasts) recentRates(streams []*streamHere, now time.Time) []float64 {
+	if !f.hasRate() {
 		return nil
 	}
 	all, recent := f.asNow(forecast.Step, f.manager.Catalog.State(), streams, now)
 	total := 0.0
 	for _, s := range streams {
-		rate := 0.0
-		if c, counted := window.streams[s.ID]; counted {
-			rate = c.amount / window.seconds * s.arrived / c.replicas()
-		}
+		pace := f.paces[s.ID]
+		rate := pace.Rate() * s.arrived
 		s.recent, total = f.endWith(recent[s.ID], rate, now), total+rate
 	}
-	return forecast.Present(f.endWith(all, total, now))
+	return f.endWith(all, total, now)
 }
 
-// endWith returns the rates of the last day, and after them that of the window. It leaves out a step that is mostly within the window, or
+func (m *meter) hasRate() bool { return m.counted >= firstRate-forecastLook/2 }
+
+// present returns the outcome of the present rates. The mean of up to half an hour predicts the next day better, and the
+// latest rates alone predict the next minutes better.
+func (f *forecasts) present(r *outlook.Report, recent []float64, streams []*streamHere) outcome {
+	by := func(part func([]float64) []float64) outcome {
+		return simulate(r, forecast.Present(part(recent)), streams, func(s *streamHere) (float64, *forecast.Forecast) {
+			return forecast.PresentRate(part(s.recent)), nil
+		})
+	}
+	mean := by(func(rates []float64) []float64 { return rates })
+	if !mean.fullWithin(diagnose.FullSoon) && recent[len(recent)-1]*diagnose.FullSoon.Seconds() < r.Free {
+		return mean
+	}
+	// A gap ends the mean. The rates before it still count for the range.
+	latest := by(func(rates []float64) []float64 { return slices.Insert(slices.Clone(rates), len(rates)-1, math.NaN()) })
+	if !latest.fullWithin(diagnose.FullSoon) && !mean.fullWithin(diagnose.FullSoon) {
+		return mean
+	}
+	if drain := f.drain.Typical(); drain > 0 && r.Free > 0 && latest.fullWithin(diagnose.FullSoon) {
+		own := r.Free / latest.disk.FullTime.AsTime().Sub(r.Time).Seconds()
+		latest.Free *= own / (own + drain) // the logs get only their share of the free space
+		latest.disk = latest.Disk()
+	}
+	return latest
+}
+
+// prefersPresent reports whether the node answers with the present rate although it has a learned forecast.
+func prefersPresent(present, learned outcome) bool {
+	return !learned.In.Record.BeatsPresent() || present.fullWithin(diagnose.FullSoon) ||
+		!warns(learned.In) && present.fullWithin(presentWarns) ||
+		learned.fullWithin(diagnose.FullSoon) && present.In.Mean[0] < learned.In.Low[0] // the expected traffic is missing
+}
+
+// endWith returns the rates of the last day, and after them the present one. It leaves out a step that has just ended, or
 // that the node has seen only in part because it has just started.
 func (f *forecasts) endWith(recent []float64, window float64, now time.Time) []float64 {
 	if end := now.Truncate(forecast.Step); now.Sub(end) < forecast.Step/2 || end.Sub(f.began) < forecast.Step {

@@ -20,11 +20,11 @@ type streamHere struct {
 	*cluster.Stream
 	replicas []outlook.Replica
 	moved    bool      // replicas of the stream have changed their nodes
-	recent   []float64 // its rates for forecast.Present; nil until the node has measured five minutes
+	recent   []float64 // its rates for forecast.Present; nil until the node has a present rate
 
 	// Of the replicas that have arrived:
 	arrived, bytes, records float64
-	led                     struct{ part, maxBytes float64 } // their part of the stream's rate here, and their limits of retention
+	led                     struct{ count, part, maxBytes float64 } // their number, their part of the stream's rate here, and their limits of retention
 }
 
 // streamsHere describes the streams with replicas on this node, by their numbers.
@@ -54,7 +54,7 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 				continue
 			}
 			if r.Part = (r.Bytes() + 1) / (s.bytes + s.arrived); leads[r.Group] { // a partition that holds more also gets more
-				s.led.part, s.led.maxBytes = s.led.part+r.Part, s.led.maxBytes+r.Limits.MaxBytes
+				s.led.count, s.led.part, s.led.maxBytes = s.led.count+1, s.led.part+r.Part, s.led.maxBytes+r.Limits.MaxBytes
 			}
 		}
 	}
@@ -68,7 +68,8 @@ func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
 	if !st.Sealed {
 		l.MaxAge, l.MaxBytes = st.Retention.MaxAge, float64(st.Retention.MaxBytes)
 		if records := float64(p.Span(uint64(b.Start), uint64(b.End))); records > 0 {
-			l.MaxBytes = outlook.Lower(l.MaxBytes, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
+			l.CountBytes = float64(st.Retention.MaxRecords) * float64(b.Bytes) / records
+			l.MaxBytes = outlook.Lower(l.MaxBytes, l.CountBytes)
 		}
 	}
 	switch {
@@ -103,7 +104,7 @@ func (mg *Manager) freeBytes() float64 {
 	if disk.Full && disk.Free < disk.Resume {
 		return float64(disk.Free - disk.Resume)
 	}
-	return float64(max(disk.Free-disk.Floor, 0) + mg.disk.Pool.Bytes())
+	return float64(max(disk.Free-disk.Floor-mg.disk.WAL.Stats().Buffered, 0) + mg.disk.Pool.Bytes())
 }
 
 // report returns what the node holds, and its consumers that are behind. divide adds what it expects. window may be nil.
@@ -147,12 +148,13 @@ func (f *forecasts) addReaders(to *outlook.Stream, s *streamHere, behind []telem
 	switch {
 	case learned != nil && (learned.Record.BeatsPresent() || window == nil):
 		to.In, to.Basis = learned, learnedBasis
-	case window != nil:
+	case window != nil && s.recent != nil:
 		to.In, to.Basis = forecast.Present(s.recent), presentBasis
 	default:
 		return
 	}
 	perByte := s.records / s.bytes
+	to.LeftPerByte = s.led.count * perByte
 	for _, b := range behind {
 		r := forecast.Reader{Left: float64(b.Records), Scale: s.led.part * perByte, OldestAge: now.Sub(time.UnixMilli(b.Oldest))}
 		if r.Past = f.lesson.past(s.ID, &r); !s.Sealed {

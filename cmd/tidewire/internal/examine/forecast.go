@@ -22,7 +22,7 @@ const forecastLong = `Show when a partition loses its majority because disks fil
 first, and whether the peak of the next day fits. If a disk fills, show the smallest changes
 that prevent it.
 
-Five minutes after its start, a node forecasts from the present rate. It changes to what it
+15 seconds after its start, a node forecasts from the present rate. It changes to what it
 has learned from up to eight weeks while that has the better record. BASIS says which it is.
 
 A range holds with a probability of about 80%. PROVEN is the highest rate that the node has
@@ -30,12 +30,14 @@ stored without trouble; it may be able to store more. ERROR is the mean error of
 forecasts of the last two weeks.
 
 --if changes nothing. It shows what would happen, and may be given several times:
-  lose-node=3        node 3 is lost; its replicas are copied to spare nodes
-  add-nodes=1        a node like the smallest is added; the replicas are spread again
-  traffic=2x         all streams get twice their traffic
-  keep=orders:2x     stream orders keeps its records twice as long
-  keep=orders:7d     stream orders keeps its records for 7 days
-  add-disk=2:50GiB   the disk of node 2 has 50 GiB more`
+  lose-node=3              node 3 is lost; its replicas are copied to spare nodes
+  add-nodes=1              a node like the smallest is added; the replicas are spread again
+  traffic=2x               all streams get twice their traffic
+  keep=orders:2x           stream orders keeps its records twice as long
+  keep=orders:7d           stream orders keeps its records for 7 days
+  max-bytes=orders:10GiB   each partition of stream orders keeps 10 GiB
+  tier-bytes=orders:1GiB   each keeps 1 GiB on disk, and the rest in tiered storage
+  add-disk=2:50GiB         the disk of node 2 has 50 GiB more`
 
 const forecastExample = `  tidewire forecast
   tidewire forecast --if lose-node=3
@@ -73,6 +75,9 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 			})
 			if err != nil {
 				return err
+			}
+			if out.SizeFix != nil {
+				out.Fixes = append(out.Fixes, out.SizeFix)
 			}
 			return v.Print(toForecastJSON(out), func() { showForecast(a, out, request.Assumptions, time.Now()) })
 		},

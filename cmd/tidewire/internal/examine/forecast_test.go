@@ -69,11 +69,12 @@ func TestShowForecast(t *testing.T) {
 
 // What the command prints as a value of --if, it also takes.
 func TestIfValues(t *testing.T) {
-	values := []string{"lose-node=3", "add-nodes=2", "traffic=0.5x", "keep=orders:2x", "keep=orders:36h", "add-disk=2:1500MiB"}
+	values := []string{"lose-node=3", "add-nodes=2", "traffic=0.5x", "keep=orders:2x", "keep=orders:36h", "max-bytes=orders:10GiB", "tier-bytes=orders:500MiB", "add-disk=2:1500MiB"}
 	if got, _ := ifTexts(mustParseIf(t, values...)); !slices.Equal(got, values) {
 		t.Errorf("%v", got)
 	}
 	for value, want := range map[string]string{"fire": "is not known: write lose-node=3", "traffic": "a value is missing", "traffic=0x": `"0" is not above 0`,
+		"keep=orders:1GiB": "as max-bytes=orders:1GiB", "max-bytes=orders": "a value is missing", "max-bytes=orders:0": "not above 0",
 		"keep=orders": "write it as keep=orders:2x", "keep=orders:2": "has no unit", "lose-node=one": "not a whole number", "add-disk=2:lots": "not a number of bytes"} {
 		if _, err := parseIf(value); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", value, err, want)

@@ -26,8 +26,13 @@ var ifForms = []ifForm{
 	{"add-nodes", "1", "nodes are added"},
 	{"traffic", "2x", "all streams get more or less traffic"},
 	{"keep", "orders:2x or keep=orders:7d", "a stream keeps its records for another time"},
+	{"max-bytes", "orders:10GiB", "each partition of a stream has a size limit"},
+	{"tier-bytes", "orders:10GiB", "each partition of a tiered stream keeps so much on disk"},
 	{"add-disk", "2:50GiB", "the disk of a node is larger"},
 }
+
+// ofStream reports whether the value of a form begins with the name of a stream.
+func ofStream(form string) bool { return form == "keep" || form == "max-bytes" || form == "tier-bytes" }
 
 // parseIf parses one value of --if. The node checks whether it fits the cluster.
 func parseIf(text string) (*adminv1.Assumption, error) {
@@ -41,6 +46,9 @@ func parseIf(text string) (*adminv1.Assumption, error) {
 		return nil, fmt.Errorf("--if %q is not known: write %s", text, strings.Join(all, ", "))
 	}
 	a, err := parseIfValue(name, value)
+	if err != nil && name == "keep" && strings.HasSuffix(value, "B") {
+		return nil, fmt.Errorf("--if %q: keep takes a factor or a time: write a size as max-bytes=%s", text, value)
+	}
 	if err != nil {
 		if wrong, ok := errors.AsType[*config.ValueError](err); ok {
 			err = fmt.Errorf("%q %s", wrong.Text, wrong.Why) // its advice is that for a setting
@@ -54,7 +62,7 @@ func parseIfValue(name, value string) (a *adminv1.Assumption, err error) {
 	a = new(adminv1.Assumption)
 	of, amount, _ := strings.Cut(value, ":")
 	switch {
-	case value == "" || (name == "keep" || name == "add-disk") && (of == "" || amount == ""):
+	case value == "" || (ofStream(name) || name == "add-disk") && (of == "" || amount == ""):
 		err = errors.New("a value is missing")
 	case name == "lose-node":
 		a.LoseNode, err = aboveZero(value, config.ParseCount)
@@ -69,6 +77,12 @@ func parseIfValue(name, value string) (a *adminv1.Assumption, err error) {
 		if a.AddDisk.Node, err = aboveZero(of, config.ParseCount); err == nil {
 			a.AddDisk.Bytes, err = aboveZero(amount, config.ParseBytes)
 		}
+	case name == "max-bytes":
+		a.Keep = &adminv1.KeepAssumption{Stream: of}
+		a.Keep.MaxBytes, err = aboveZero(amount, config.ParseBytes)
+	case name == "tier-bytes":
+		a.Keep = &adminv1.KeepAssumption{Stream: of}
+		a.Keep.LocalBytes, err = aboveZero(amount, config.ParseBytes)
 	case strings.HasSuffix(amount, "x"):
 		a.Keep = &adminv1.KeepAssumption{Stream: of}
 		a.Keep.Factor, err = aboveZero(strings.TrimSuffix(amount, "x"), config.ParseNumber)
@@ -90,14 +104,18 @@ func aboveZero[N ~uint64 | ~int64 | ~float64](text string, parse func(string) (N
 // ifText returns an assumption as a value of --if, and as a clause that follows "if".
 func ifText(a *adminv1.Assumption) (value, clause string) {
 	factor := func(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
+	size := func(n uint64) string { return config.BytesText(int64(min(n, math.MaxInt64))) }
 	switch k, d := a.Keep, a.AddDisk; {
 	case a.LoseNode != 0:
 		return fmt.Sprintf("lose-node=%d", a.LoseNode), fmt.Sprintf("node %d is lost", a.LoseNode)
 	case a.AddNodes != 0:
 		return fmt.Sprintf("add-nodes=%d", a.AddNodes), prose.Numbered(a.AddNodes, "node is", "nodes are") + " added"
 	case d != nil:
-		bytes := int64(min(d.Bytes, math.MaxInt64))
-		return fmt.Sprintf("add-disk=%d:%s", d.Node, config.BytesText(bytes)), fmt.Sprintf("node %d has %s more", d.Node, prose.Size(d.Bytes))
+		return fmt.Sprintf("add-disk=%d:%s", d.Node, size(d.Bytes)), fmt.Sprintf("node %d has %s more", d.Node, prose.Size(d.Bytes))
+	case k.GetMaxBytes() > 0:
+		return fmt.Sprintf("max-bytes=%s:%s", k.Stream, size(k.MaxBytes)), fmt.Sprintf("stream %s keeps %s per partition", k.Stream, prose.Size(k.MaxBytes))
+	case k.GetLocalBytes() > 0:
+		return fmt.Sprintf("tier-bytes=%s:%s", k.Stream, size(k.LocalBytes)), fmt.Sprintf("stream %s keeps %s per partition on disk", k.Stream, prose.Size(k.LocalBytes))
 	case k.GetMaxAge() != nil:
 		age := prose.Duration(k.MaxAge.AsDuration())
 		return fmt.Sprintf("keep=%s:%s", k.Stream, age), fmt.Sprintf("stream %s keeps its records for at most %s", k.Stream, age)
@@ -132,7 +150,7 @@ func completeIf(cn *cli.Connection, c *cobra.Command) {
 				out = append(out, cobra.CompletionWithDesc(f.name+"=", f.means))
 			}
 			return out, goesOn
-		case name == "keep":
+		case ofStream(name):
 			from = streams
 		case name == "lose-node":
 			end, directive = "", cobra.ShellCompDirectiveNoFileComp
