@@ -215,6 +215,7 @@ func hideActivity(out *adminv1.GetActivityResponse, hidden func(stream string) b
 		if n.DiskForecast != nil && hidden(n.DiskForecast.Stream) {
 			n.DiskForecast.Stream = ""
 		}
+		n.SizeLimits = slices.DeleteFunc(n.SizeLimits, func(l *adminv1.SizeLimit) bool { return hidden(l.Stream) })
 		n.ConsumerForecasts = slices.DeleteFunc(n.ConsumerForecasts, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
 	}
 }

@@ -180,6 +180,9 @@ func (c *collector) collectState(emit emitter, s *State) {
 	emit(atRisk, float64(s.AtRisk))
 	emit(clockDoubt, oneIf(s.ClockDistrusted))
 	if f := s.Forecast; f != nil {
+		emit(forecastLeft, f.DiskLeft)
+	}
+	if f := s.Forecast; f != nil && !f.Unlearned {
 		emit(forecastFull, f.DiskFull)
 		emit(forecastPeak, f.Peak)
 		emit(forecastError, f.Error)

@@ -126,6 +126,9 @@ func (b *Backlog) Add(records uint64, oldest int64) {
 
 // Forecast is what the node foretells.
 type Forecast struct {
+	DiskLeft  float64 // seconds until the disk is expected to be full
+	Unlearned bool    // the fields below are not known
+
 	DiskFull float64 // seconds until the disk may be full; +Inf: not within a week
 	Peak     float64 // bytes a second in the busiest half hour of the next day
 	Error    float64 // of earlier forecasts, as a part of the mean rate

@@ -29,10 +29,12 @@ type Finding struct {
 	Do    []Remedy `json:"do" doc:"what helps; often these are alternatives"`
 
 	Streams []string `json:"streams,omitempty" doc:"the streams that a finding about the cluster concerns"`
+	Nodes   []uint64 `json:"nodes,omitempty" doc:"the nodes, if the finding stands for one cause on several nodes"`
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
 	unsettles bool          // cluster status --wait waits for its end
 	left      time.Duration // until a disk that fills is full
+	common    common        // see Findings.merged
 }
 
 // Remedy is one thing that helps against a finding.
@@ -111,7 +113,7 @@ func (all Findings) Serious() Findings {
 
 // Unsettling returns the findings about nodes and replicas for whose end cluster status --wait waits.
 func (all Findings) Unsettling() Findings {
-	return slices.DeleteFunc(all.Serious(), func(f Finding) bool { return !f.unsettles })
+	return slices.DeleteFunc(all.Serious().byNode(), func(f Finding) bool { return !f.unsettles })
 }
 
 // Summary counts the problems and warnings.

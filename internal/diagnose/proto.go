@@ -10,7 +10,7 @@ import (
 func (all Findings) Proto() (out []*adminv1.Finding) {
 	for i := range all {
 		f := &all[i]
-		one := &adminv1.Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams}
+		one := &adminv1.Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams, Nodes: f.Nodes}
 		for _, do := range f.Do {
 			one.Remedies = append(one.Remedies, &adminv1.Remedy{Text: do.Text, Command: do.Command})
 		}
@@ -23,7 +23,7 @@ func (all Findings) Proto() (out []*adminv1.Finding) {
 func FindingsOf(all []*adminv1.Finding) Findings {
 	out := Findings{}
 	for _, f := range all {
-		one := Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams, Do: []Remedy{}}
+		one := Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams, Nodes: f.Nodes, Do: []Remedy{}}
 		for _, do := range f.Remedies {
 			one.Do = append(one.Do, Remedy{do.Text, do.Command})
 		}

@@ -13,7 +13,7 @@ import (
 // Why examines a target, and everything on which it depends.
 func (s *Snapshot) Why(t Target) *Report {
 	r := s.examine(t)
-	r.Findings = s.lasting(r.Findings, t.Kind != "").sorted(r.About)
+	r.Findings = s.lasting(r.Findings, t.Kind != "").merged().sorted(r.About)
 	r.State, r.OK = prose.Printable(r.State), len(r.Findings.Serious()) == 0
 	return r
 }

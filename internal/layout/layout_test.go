@@ -59,7 +59,7 @@ var rooms = map[string][]string{
 	"internal/kafkatopic":   {"proto/wire"},
 	"internal/outlook":      {"forecast", "proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
-	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
+	"internal/diagnose":     {"internal/units", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
 
 	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
 }

@@ -7,13 +7,14 @@
 package adminv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -367,7 +368,9 @@ type Finding struct {
 	// What helps. Often these are alternatives.
 	Remedies []*Remedy `protobuf:"bytes,6,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	// Names of the streams that a finding about the cluster concerns.
-	Streams       []string `protobuf:"bytes,7,rep,name=streams,proto3" json:"streams,omitempty"`
+	Streams []string `protobuf:"bytes,7,rep,name=streams,proto3" json:"streams,omitempty"`
+	// Numbers of the nodes, if the finding stands for one cause on several nodes.
+	Nodes         []uint64 `protobuf:"varint,8,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -447,6 +450,13 @@ func (x *Finding) GetRemedies() []*Remedy {
 func (x *Finding) GetStreams() []string {
 	if x != nil {
 		return x.Streams
+	}
+	return nil
+}
+
+func (x *Finding) GetNodes() []uint64 {
+	if x != nil {
+		return x.Nodes
 	}
 	return nil
 }
@@ -888,7 +898,8 @@ type NodeActivity struct {
 	PublishMemory float64 `protobuf:"fixed64,7,opt,name=publish_memory,json=publishMemory,proto3" json:"publish_memory,omitempty"`
 	// Whether the node refuses publishes because its disk is almost full.
 	DiskFull bool `protobuf:"varint,8,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
-	// When the disk is full if the present rates go on. Absent if that is not within a day, or if retention prevents it.
+	// When the disk is full, as in GetForecast. Absent if that is not within a day (an hour with disk_forecast), if the forecast does
+	// not rest on the present rate, or if that rate comes from a burst that has ended.
 	FullAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=full_after,json=fullAfter,proto3" json:"full_after,omitempty"`
 	// The stream that grows most until then. Empty without full_after, or if you may not see it.
 	FillingStream string `protobuf:"bytes,10,opt,name=filling_stream,json=fillingStream,proto3" json:"filling_stream,omitempty"`
@@ -905,7 +916,9 @@ type NodeActivity struct {
 	// What the node foretells of consumers, as in GetForecast.
 	ConsumerForecasts []*ConsumerForecast `protobuf:"bytes,16,rep,name=consumer_forecasts,json=consumerForecasts,proto3" json:"consumer_forecasts,omitempty"`
 	// Size at which the node begins a new segment, in bytes. Retention deletes whole segments.
-	SegmentBytes  uint64 `protobuf:"varint,17,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
+	SegmentBytes uint64 `protobuf:"varint,17,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
+	// If the disk is full or will be: limits for the stream that grows most and for the largest one, if you may see them.
+	SizeLimits    []*SizeLimit `protobuf:"bytes,18,rep,name=size_limits,json=sizeLimits,proto3" json:"size_limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1059,6 +1072,77 @@ func (x *NodeActivity) GetSegmentBytes() uint64 {
 	return 0
 }
 
+func (x *NodeActivity) GetSizeLimits() []*SizeLimit {
+	if x != nil {
+		return x.SizeLimits
+	}
+	return nil
+}
+
+// SizeLimit is a limit with which a stream fits the disk of a node.
+type SizeLimit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Bytes that each partition may keep on the disk. 0 if no limit is enough.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// For how long the other streams have room to grow beside it: a week, a day or an hour.
+	Lasts         *durationpb.Duration `protobuf:"bytes,3,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SizeLimit) Reset() {
+	*x = SizeLimit{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SizeLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SizeLimit) ProtoMessage() {}
+
+func (x *SizeLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SizeLimit.ProtoReflect.Descriptor instead.
+func (*SizeLimit) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *SizeLimit) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *SizeLimit) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *SizeLimit) GetLasts() *durationpb.Duration {
+	if x != nil {
+		return x.Lasts
+	}
+	return nil
+}
+
 // StreamActivity is what happens in one stream at present, as far as the nodes answer.
 type StreamActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1093,7 +1177,7 @@ type StreamActivity struct {
 
 func (x *StreamActivity) Reset() {
 	*x = StreamActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1189,7 @@ func (x *StreamActivity) String() string {
 func (*StreamActivity) ProtoMessage() {}
 
 func (x *StreamActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1202,7 @@ func (x *StreamActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamActivity.ProtoReflect.Descriptor instead.
 func (*StreamActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StreamActivity) GetName() string {
@@ -1221,7 +1305,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1233,7 +1317,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1246,7 +1330,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TransferLeadershipRequest) GetStream() string {
@@ -1287,7 +1371,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1383,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1396,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TransferLeadershipResponse) GetMoved() uint32 {
@@ -1339,7 +1423,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1435,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1448,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Work) GetPartitions() uint32 {
@@ -1407,7 +1491,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1503,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1516,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DrainNodeRequest) GetNode() uint64 {
@@ -1462,7 +1546,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1558,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1571,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DrainNodeResponse) GetWork() *Work {
@@ -1516,7 +1600,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1612,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1625,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndrainNodeRequest) GetNode() uint64 {
@@ -1566,7 +1650,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1662,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1675,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 type RemoveNodeRequest struct {
@@ -1608,7 +1692,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1704,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1717,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveNodeRequest) GetNode() uint64 {
@@ -1672,7 +1756,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1768,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1781,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeResponse) GetWork() *Work {
@@ -1733,7 +1817,7 @@ type KeepNodeRequest struct {
 
 func (x *KeepNodeRequest) Reset() {
 	*x = KeepNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1829,7 @@ func (x *KeepNodeRequest) String() string {
 func (*KeepNodeRequest) ProtoMessage() {}
 
 func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1842,7 @@ func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeRequest.ProtoReflect.Descriptor instead.
 func (*KeepNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *KeepNodeRequest) GetNode() uint64 {
@@ -1783,7 +1867,7 @@ type KeepNodeResponse struct {
 
 func (x *KeepNodeResponse) Reset() {
 	*x = KeepNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1795,7 +1879,7 @@ func (x *KeepNodeResponse) String() string {
 func (*KeepNodeResponse) ProtoMessage() {}
 
 func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1808,7 +1892,7 @@ func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeResponse.ProtoReflect.Descriptor instead.
 func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 type RebalanceRequest struct {
@@ -1823,7 +1907,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1919,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1932,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RebalanceRequest) GetStop() bool {
@@ -1875,7 +1959,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1971,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1984,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RebalanceResponse) GetWork() *Work {
@@ -1922,7 +2006,7 @@ type ListMovesRequest struct {
 
 func (x *ListMovesRequest) Reset() {
 	*x = ListMovesRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2018,7 @@ func (x *ListMovesRequest) String() string {
 func (*ListMovesRequest) ProtoMessage() {}
 
 func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2031,7 @@ func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesRequest.ProtoReflect.Descriptor instead.
 func (*ListMovesRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListMovesRequest) GetStream() string {
@@ -1976,7 +2060,7 @@ type ListMovesResponse struct {
 
 func (x *ListMovesResponse) Reset() {
 	*x = ListMovesResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[27]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2072,7 @@ func (x *ListMovesResponse) String() string {
 func (*ListMovesResponse) ProtoMessage() {}
 
 func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[27]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2085,7 @@ func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesResponse.ProtoReflect.Descriptor instead.
 func (*ListMovesResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListMovesResponse) GetMoves() []*Move {
@@ -2043,7 +2127,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[28]
+	mi := &file_admin_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2139,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[28]
+	mi := &file_admin_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2152,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Move) GetStream() string {
@@ -2156,7 +2240,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"rollbackTo\":\n" +
 	"\fEarlierBuild\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06format\x18\x02 \x01(\rR\x06format\"\xc0\x01\n" +
+	"\x06format\x18\x02 \x01(\rR\x06format\"\xd6\x01\n" +
 	"\aFinding\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -2164,7 +2248,8 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x04what\x18\x04 \x01(\tR\x04what\x12\x10\n" +
 	"\x03why\x18\x05 \x01(\tR\x03why\x125\n" +
 	"\bremedies\x18\x06 \x03(\v2\x19.tidewire.admin.v1.RemedyR\bremedies\x12\x18\n" +
-	"\astreams\x18\a \x03(\tR\astreams\"6\n" +
+	"\astreams\x18\a \x03(\tR\astreams\x12\x14\n" +
+	"\x05nodes\x18\b \x03(\x04R\x05nodes\"6\n" +
 	"\x06Remedy\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\"E\n" +
@@ -2199,7 +2284,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x13GetActivityResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x1f.tidewire.admin.v1.NodeActivityR\x05nodes\x12;\n" +
-	"\astreams\x18\x03 \x03(\v2!.tidewire.admin.v1.StreamActivityR\astreams\"\xfb\x05\n" +
+	"\astreams\x18\x03 \x03(\v2!.tidewire.admin.v1.StreamActivityR\astreams\"\xba\x06\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12 \n" +
 	"\vconnections\x18\x02 \x01(\x04R\vconnections\x12+\n" +
@@ -2219,7 +2304,13 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\rcatalog_older\x18\x0e \x01(\bR\fcatalogOlder\x12D\n" +
 	"\rdisk_forecast\x18\x0f \x01(\v2\x1f.tidewire.admin.v1.DiskForecastR\fdiskForecast\x12R\n" +
 	"\x12consumer_forecasts\x18\x10 \x03(\v2#.tidewire.admin.v1.ConsumerForecastR\x11consumerForecasts\x12#\n" +
-	"\rsegment_bytes\x18\x11 \x01(\x04R\fsegmentBytes\"\xc7\x03\n" +
+	"\rsegment_bytes\x18\x11 \x01(\x04R\fsegmentBytes\x12=\n" +
+	"\vsize_limits\x18\x12 \x03(\v2\x1c.tidewire.admin.v1.SizeLimitR\n" +
+	"sizeLimits\"j\n" +
+	"\tSizeLimit\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12/\n" +
+	"\x05lasts\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"\xc7\x03\n" +
 	"\x0eStreamActivity\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x12\x14\n" +
@@ -2318,7 +2409,7 @@ func file_admin_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_admin_v1_cluster_proto_rawDescData
 }
 
-var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),          // 0: tidewire.admin.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),         // 1: tidewire.admin.v1.GetClusterResponse
@@ -2332,28 +2423,29 @@ var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),         // 9: tidewire.admin.v1.GetActivityRequest
 	(*GetActivityResponse)(nil),        // 10: tidewire.admin.v1.GetActivityResponse
 	(*NodeActivity)(nil),               // 11: tidewire.admin.v1.NodeActivity
-	(*StreamActivity)(nil),             // 12: tidewire.admin.v1.StreamActivity
-	(*TransferLeadershipRequest)(nil),  // 13: tidewire.admin.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 14: tidewire.admin.v1.TransferLeadershipResponse
-	(*Work)(nil),                       // 15: tidewire.admin.v1.Work
-	(*DrainNodeRequest)(nil),           // 16: tidewire.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),          // 17: tidewire.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),         // 18: tidewire.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),        // 19: tidewire.admin.v1.UndrainNodeResponse
-	(*RemoveNodeRequest)(nil),          // 20: tidewire.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 21: tidewire.admin.v1.RemoveNodeResponse
-	(*KeepNodeRequest)(nil),            // 22: tidewire.admin.v1.KeepNodeRequest
-	(*KeepNodeResponse)(nil),           // 23: tidewire.admin.v1.KeepNodeResponse
-	(*RebalanceRequest)(nil),           // 24: tidewire.admin.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),          // 25: tidewire.admin.v1.RebalanceResponse
-	(*ListMovesRequest)(nil),           // 26: tidewire.admin.v1.ListMovesRequest
-	(*ListMovesResponse)(nil),          // 27: tidewire.admin.v1.ListMovesResponse
-	(*Move)(nil),                       // 28: tidewire.admin.v1.Move
-	(*timestamppb.Timestamp)(nil),      // 29: google.protobuf.Timestamp
-	(*Disk)(nil),                       // 30: tidewire.admin.v1.Disk
-	(*durationpb.Duration)(nil),        // 31: google.protobuf.Duration
-	(*DiskForecast)(nil),               // 32: tidewire.admin.v1.DiskForecast
-	(*ConsumerForecast)(nil),           // 33: tidewire.admin.v1.ConsumerForecast
+	(*SizeLimit)(nil),                  // 12: tidewire.admin.v1.SizeLimit
+	(*StreamActivity)(nil),             // 13: tidewire.admin.v1.StreamActivity
+	(*TransferLeadershipRequest)(nil),  // 14: tidewire.admin.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 15: tidewire.admin.v1.TransferLeadershipResponse
+	(*Work)(nil),                       // 16: tidewire.admin.v1.Work
+	(*DrainNodeRequest)(nil),           // 17: tidewire.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),          // 18: tidewire.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),         // 19: tidewire.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),        // 20: tidewire.admin.v1.UndrainNodeResponse
+	(*RemoveNodeRequest)(nil),          // 21: tidewire.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 22: tidewire.admin.v1.RemoveNodeResponse
+	(*KeepNodeRequest)(nil),            // 23: tidewire.admin.v1.KeepNodeRequest
+	(*KeepNodeResponse)(nil),           // 24: tidewire.admin.v1.KeepNodeResponse
+	(*RebalanceRequest)(nil),           // 25: tidewire.admin.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),          // 26: tidewire.admin.v1.RebalanceResponse
+	(*ListMovesRequest)(nil),           // 27: tidewire.admin.v1.ListMovesRequest
+	(*ListMovesResponse)(nil),          // 28: tidewire.admin.v1.ListMovesResponse
+	(*Move)(nil),                       // 29: tidewire.admin.v1.Move
+	(*timestamppb.Timestamp)(nil),      // 30: google.protobuf.Timestamp
+	(*Disk)(nil),                       // 31: tidewire.admin.v1.Disk
+	(*durationpb.Duration)(nil),        // 32: google.protobuf.Duration
+	(*DiskForecast)(nil),               // 33: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),           // 34: tidewire.admin.v1.ConsumerForecast
 }
 var file_admin_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.GetClusterResponse.cluster:type_name -> tidewire.admin.v1.Cluster
@@ -2363,47 +2455,49 @@ var file_admin_v1_cluster_proto_depIdxs = []int32{
 	3,  // 4: tidewire.admin.v1.Cluster.data_format:type_name -> tidewire.admin.v1.DataFormat
 	4,  // 5: tidewire.admin.v1.DataFormat.rollback_to:type_name -> tidewire.admin.v1.EarlierBuild
 	6,  // 6: tidewire.admin.v1.Finding.remedies:type_name -> tidewire.admin.v1.Remedy
-	29, // 7: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
-	30, // 8: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
-	29, // 9: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
+	30, // 7: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
+	31, // 8: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
+	30, // 9: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
 	11, // 10: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
-	12, // 11: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
-	31, // 12: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
-	31, // 13: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
-	31, // 14: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
-	32, // 15: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
-	33, // 16: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
-	31, // 17: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
-	31, // 18: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
-	31, // 19: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
-	15, // 20: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	15, // 21: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	15, // 22: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
-	28, // 23: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
-	15, // 24: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
-	0,  // 25: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
-	9,  // 26: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
-	13, // 27: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
-	16, // 28: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
-	18, // 29: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
-	20, // 30: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
-	22, // 31: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
-	24, // 32: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
-	26, // 33: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
-	1,  // 34: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
-	10, // 35: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
-	14, // 36: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
-	17, // 37: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
-	19, // 38: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
-	21, // 39: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
-	23, // 40: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
-	25, // 41: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
-	27, // 42: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	13, // 11: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
+	32, // 12: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
+	32, // 13: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
+	32, // 14: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
+	33, // 15: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
+	34, // 16: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
+	12, // 17: tidewire.admin.v1.NodeActivity.size_limits:type_name -> tidewire.admin.v1.SizeLimit
+	32, // 18: tidewire.admin.v1.SizeLimit.lasts:type_name -> google.protobuf.Duration
+	32, // 19: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
+	32, // 20: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
+	32, // 21: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
+	16, // 22: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	16, // 23: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	16, // 24: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
+	29, // 25: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
+	16, // 26: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
+	0,  // 27: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
+	9,  // 28: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
+	14, // 29: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
+	17, // 30: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
+	19, // 31: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
+	21, // 32: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
+	23, // 33: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
+	25, // 34: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
+	27, // 35: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
+	1,  // 36: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
+	10, // 37: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
+	15, // 38: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
+	18, // 39: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
+	20, // 40: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
+	22, // 41: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
+	24, // 42: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
+	26, // 43: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
+	28, // 44: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
+	36, // [36:45] is the sub-list for method output_type
+	27, // [27:36] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_cluster_proto_init() }
@@ -2418,7 +2512,7 @@ func file_admin_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_cluster_proto_rawDesc), len(file_admin_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -17,7 +17,7 @@ import (
 
 func TestFindingsText(t *testing.T) {
 	var story strings.Builder
-	for _, changes := range [][]string{nil, {"ended 2", "node 3 Activity.DiskFull=true", "stream clicks Activity.Subscriptions=0"}, {"cluster Nodes.*.Activity.Sync=200ms", "for 1m"}} {
+	for _, changes := range [][]string{nil, {"ended 2", "node 3 Activity.DiskFull=true", "stream clicks Activity.Subscriptions=0"}, {"cluster Nodes.*.Activity.CatalogOlder=true", "for 1m"}} {
 		s := diagnosetest.Planted(changes...)
 		fmt.Fprintf(&story, "# %s\n%s\n", strings.Join(changes, ", "), printed(func(a *App) { a.Width = 100; a.ShowReport(s.Why(diagnose.Target{}), false) }))
 		fmt.Fprintf(&story, "%s\n", printed(func(a *App) { a.Width = 100; a.ShowVerdict(s.CanStop(s.Node(1), false), false) }))

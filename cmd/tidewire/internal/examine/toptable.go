@@ -2,6 +2,7 @@ package examine
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -76,6 +77,10 @@ func topOf(s *sighting, order string) *topJSON {
 	kinds := make(map[string][]string)
 	for _, f := range r.Findings.Serious() {
 		kinds[f.About] = append(kinds[f.About], f.Kind)
+		for _, id := range f.Nodes {
+			about := fmt.Sprintf("node %d", id)
+			kinds[about] = append(kinds[about], f.Kind)
+		}
 		for _, name := range f.Streams { // tidewire why about one of them says stream-stopped for streams-stopped
 			about := diagnose.Target{Kind: diagnose.KindStream, Name: name}.String()
 			kinds[about] = append(kinds[about], strings.Replace(f.Kind, "streams-", "stream-", 1))

@@ -12,7 +12,8 @@ export function ClusterForecast() {
   const got = usePoll((signal) => call('GetClusterForecast', {}, signal), 'forecast', 15_000)
   return (
     <Loaded from={got}>
-      {({ nodes, majorityLoss, firstLoss, neededSpeed, fixes }) => {
+      {({ nodes, majorityLoss, firstLoss, neededSpeed, fixes: others, sizeFix }) => {
+        const fixes = sizeFix ? [...others, sizeFix] : others
         const unknown = nodes.filter((n) => n.unknown).map((n) => n.forecast.node)
         return unknown.length < nodes.length && (
           <div class="card answers">
@@ -70,6 +71,8 @@ function peak(nodes) {
 function change({ addNodes, addDisk, keep }) {
   if (addDisk) return `add ${size(addDisk.bytes)} to the disk of node ${addDisk.node}`
   if (keep?.maxAge) return `keep the records of ${keep.stream} for ${span(parseFloat(keep.maxAge))}`
+  if (keep?.maxBytes > 0) return `keep ${size(Number(keep.maxBytes))} of each partition of ${keep.stream}`
+  if (keep?.localBytes > 0) return `keep ${size(Number(keep.localBytes))} of each partition of ${keep.stream} on disk`
   if (keep) return `lower the limits of ${keep.stream} to ${Math.floor(100 * keep.factor)}%`
   return `add ${counted(addNodes, 'node')}`
 }
