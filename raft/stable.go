@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"sync"
+	"sync/atomic"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -170,6 +171,8 @@ type Stable struct {
 	current  ballot
 	exists   bool   // whether anything was ever stored
 	heldTerm uint64 // LastVoteTerm that waits for its candidate; 0 if there is none
+
+	lacking atomic.Pointer[position] // current.missing, for readers that must not wait for the disk; nil: zero
 }
 
 var _ hraft.StableStore = (*Stable)(nil)
@@ -186,6 +189,7 @@ func openStable(box ballotBox, group uint64) (*Stable, error) {
 		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: err}
 	}
 	s.exists = true
+	s.lacking.Store(new(s.current.missing))
 	return s, nil
 }
 
@@ -212,6 +216,7 @@ func (s *Stable) updateLocked(next ballot) error {
 		return fmt.Errorf("raft: storing term and vote of group %d: %w", s.group, &storage.FailedError{Op: "write of term and vote", Err: err})
 	}
 	s.current, s.exists = next, true
+	s.lacking.Store(new(next.missing))
 	return nil
 }
 
@@ -347,8 +352,11 @@ func (s *Stable) clearMissing() error {
 	return s.updateLocked(next)
 }
 
-// missing returns how far the log reached before it was cut, or zero if it lacks nothing.
+// missing returns how far the log reached before it was cut, or zero if it lacks nothing. It does not wait for a
+// write, so a node whose disk hangs can report that.
 func (s *Stable) missing() position {
-	b, _ := s.state()
-	return b.missing
+	if p := s.lacking.Load(); p != nil {
+		return *p
+	}
+	return position{}
 }

@@ -38,11 +38,10 @@ func (all Findings) merged() (out Findings) {
 			out = append(out, f)
 		case f.common.node == parts[0].common.node:
 			one := slices.MinFunc(parts, func(a, b Finding) int { return cmp.Compare(a.left, b.left) })
-			var ids []string
 			for i := range parts {
-				one.Nodes, ids = append(one.Nodes, parts[i].common.node), append(ids, fmt.Sprint(parts[i].common.node))
+				one.Nodes = append(one.Nodes, parts[i].common.node)
 			}
-			one.What, one.Why = fmt.Sprintf(one.common.what, nodeNames(ids)), "On "+one.About+": "+one.Why
+			one.What, one.Why = fmt.Sprintf(one.common.what, namesOfNodes(one.Nodes)), "On "+one.About+": "+one.Why
 			one.About, one.common = "cluster", common{parts: parts}
 			out = append(out, one)
 		}

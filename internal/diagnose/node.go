@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -49,6 +51,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	s.examineLeads(found, n)
 	if n.Activity == nil {
 		found.add(levelNote, "node-unmeasured", n.About(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
+			shares(n, "", "The disks and the readers of %s were not checked.").
 			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
@@ -170,7 +173,8 @@ func (s *Snapshot) examineLag(found *Findings, n *Node) {
 	default:
 		return
 	}
-	f.unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
+	f.shares(n, "", "The replicas on %s are behind their leaders.").
+		unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
 		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
 }
 
@@ -195,7 +199,8 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 		if f := found.add(level, "certificate-expires", about, "%s", what).unsettling().because("%s", why); c.CA {
 			f.do("Give the cluster a new CA, as docs/guides/certificates.md describes.")
 		} else {
-			f.do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
+			f.shares(n, c.Ends.UTC().Format(time.DateOnly), strings.Replace(what, whose, "A certificate of each of %s", 1)).
+				do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
 		}
 	}
 }
@@ -215,6 +220,7 @@ func (s *Snapshot) examineExternal(found *Findings, n *Node) {
 			continue
 		}
 		found.add(levelWarning, "external-address", n.About(), what, n.Id, other.Id).
+			shares(n, "", "The external addresses of %s are missing or not unique.").
 			because("Outside clients may not reach the partitions that it leads.").
 			do("Set advertise-external to an address that leads only to this node, and restart the node.")
 		return

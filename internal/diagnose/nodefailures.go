@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -35,12 +36,13 @@ func (n *Node) crashes() []Restart {
 	return slices.DeleteFunc(slices.Clone(n.Restarts), func(r Restart) bool { return !r.Crashed })
 }
 
-// aboutNodes is the subject of a finding that some nodes share.
-func (s *Snapshot) aboutNodes(ids []uint64) string {
-	if len(ids) == 1 {
-		return s.Node(ids[0]).About()
+// addShared adds one finding for a cause on some nodes.
+func (all *Findings) addShared(level, kind string, ids []uint64, format string, args ...any) *Finding {
+	f := all.add(level, kind, fmt.Sprint(KindNode, " ", ids[0]), format, args...)
+	if len(ids) > 1 {
+		f.About, f.Nodes = "cluster", ids
 	}
-	return "cluster"
+	return f
 }
 
 // examineNodeFailures adds what keeps failing on some of the nodes, once for each cause.
@@ -50,9 +52,9 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 	s.examineLostClients(found, nodes)
 	for _, t := range tallies(nodes, Exhausted, func(c Cause) Cause { return c }) {
 		if t.continues() {
-			found.add(levelWarning, "memory-exhausted", s.aboutNodes(t.nodes), "The memory budget %s of %s had no room %s %s.", t.Reason,
+			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.", t.Reason,
 				t.where(), prose.Plural(t.within(FailureWindow), "time"), t.period()).
-				because("It is for %s. Clients that need more are refused or have to wait.", t.Words).
+				because("It is for %s. Clients that need more are refused.", t.Words).
 				do("Look for a client that opens or sends too much:", "client", "ls", "--node", t.nodes[0]).
 				do("If the load is intended, raise memory.limit and restart the node.")
 		}
@@ -72,7 +74,7 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 		if len(ids) == 0 {
 			return
 		}
-		f := found.add(level, kind, s.aboutNodes(ids), format, namesOfNodes(ids))
+		f := found.addShared(level, kind, ids, format, namesOfNodes(ids))
 		for _, id := range ids {
 			n := s.Node(id)
 			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.", id, prose.Plural(len(n.Restarts), "restart"),
@@ -117,7 +119,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 		}
 	}
 	if len(ids) > 0 {
-		found.add(levelWarning, "node-flapping", s.aboutNodes(ids), "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
+		found.addShared(levelWarning, "node-flapping", ids, "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
 	}
@@ -127,25 +129,26 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 const MostHosts = 1000
 
 // examineLostClients finds nodes whose connections to a host have timed out, and have not come back. The host may just be
-// off, so that counts only if it reaches other nodes, or if the node has no client left.
+// off, so that counts only if it reaches other nodes, or if the node has lost several hosts and has no client left.
 func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 	var ids []uint64
 	var hosts []string
 	for _, n := range nodes {
+		lost := len(tallies([]*Node{n}, ClientLost, func(c Cause) Cause { return c }))
 		for i := range n.Failures {
 			f := &n.Failures[i]
 			connected := func(n *Node) bool { return slices.Contains(n.Hosts, f.Host) }
 			if f.Kind != ClientLost || f.Ago < leastPause || connected(n) || len(n.Hosts) == MostHosts || n.lostPeerAround(f.Ago) {
 				continue
 			}
-			if len(n.Hosts) == 0 || slices.ContainsFunc(s.Nodes, connected) {
+			if len(n.Hosts) == 0 && lost > 1 || slices.ContainsFunc(s.Nodes, connected) {
 				ids, hosts = append(ids, n.Id), append(hosts, f.Client)
 			}
 		}
 	}
 	if slices.Sort(hosts); len(ids) > 0 {
 		ids = slices.Compact(ids)
-		found.add(levelWarning, "clients-lost", s.aboutNodes(ids), "The connections between %s and the clients at %s have timed out, and have not come back.",
+		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s have timed out, and have not come back.",
 			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
 			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").
 			do("Check that these hosts run, and the routes and firewalls between them and the nodes.")
@@ -161,9 +164,9 @@ func (n *Node) lostPeerAround(ago time.Duration) bool {
 func (s *Snapshot) examineBackground(found *Findings) {
 	for _, t := range tallies(s.Nodes, Background, func(c Cause) Cause { return Cause{Reason: c.Reason} }) {
 		if t.continues() {
-			found.add(levelWarning, "task-stuck", s.aboutNodes(t.nodes), "The background task %q does not finish on %s.", t.Reason, t.where()).
+			found.addShared(levelWarning, "task-stuck", t.nodes, "The background task %q does not finish on %s.", t.Reason, t.where()).
 				because("Its attempts have failed %s: %s.", t.period(), t.Words).
-				do("Remove that cause; the node log has all errors. The task then continues by itself.")
+				do("Remove that cause, and the task continues by itself. The node log names all affected streams.")
 		}
 	}
 }

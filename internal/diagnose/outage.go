@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -106,6 +107,9 @@ func (s *Snapshot) adviseElection(f *Finding) *Finding {
 	return f.because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s")
 }
 
+// firstElection is how long a new stream may have no leaders.
+const firstElection = 3 * time.Second
+
 // examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an election.
 func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if s.isolated() {
@@ -117,7 +121,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 		if numbers := s.stopped(st); len(numbers) > 0 {
 			stopped, groups = append(stopped, st.Name), append(groups, st.groups(numbers)...)
 		}
-		if len(s.electing(st)) > 0 {
+		if len(s.electing(st)) > 0 && s.Now.Sub(st.CreateTime.AsTime()).Abs() >= firstElection {
 			electing = append(electing, st.Name)
 		}
 	}

@@ -34,7 +34,8 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		return c
 	}) {
 		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name)
-		unexplained := t.Protocol == "kafka" // many of its responses have no room for the reason
+		// Many Kafka responses have no room for the reason.
+		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
 		case s.explains(*found, t):
 		case concerns && t.continues():

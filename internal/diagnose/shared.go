@@ -114,6 +114,7 @@ func (s *Snapshot) examineVersions(found *Findings) {
 			continue
 		}
 		f := found.add(levelWarning, "moves-wait", n.About(), "Replica moves wait until node %d is upgraded.", n.Id).
+			shares(n, fmt.Sprint(n.Reachable), "Replica moves wait until %s are upgraded.").
 			because("With its version, a failure during a move can lose acknowledged records.").
 			do("Upgrade the node. The moves then continue by themselves.")
 		if !n.Reachable {

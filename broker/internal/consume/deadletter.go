@@ -74,8 +74,7 @@ func (g *group) publishDeadLetters() {
 			}
 			if err != nil {
 				a.part.YieldIfDamaged(err)
-				a.consumers.Log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
-					zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
+				a.part.TaskFailed("dead_letter", fmt.Errorf("queue %s, offset %d: %w", g.consumer.Name, d.Offset, err))
 				g.retryDeadLetters()
 				return
 			}

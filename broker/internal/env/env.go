@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -77,9 +76,6 @@ type Env struct {
 func New(ctx context.Context, host sys.Host, cfg Config, built string) *Env {
 	env := &Env{Ctx: ctx, Host: host, Built: built, Log: cfg.Logger, Memory: memory.New(cfg.MemoryLimit), CatalogOpen: make(chan struct{}), failureCh: make(chan struct{})}
 	env.Configure(cfg)
-	env.Memory.Exhausted = func(budget, purpose string) {
-		env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: budget}, Words: purpose})
-	}
 	return env
 }
 

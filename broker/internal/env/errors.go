@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -28,6 +29,9 @@ func (env *Env) WireError(err error) *wire.Error {
 	if we := ToWire(err); we != nil {
 		if sys.OutOfFiles(err) {
 			env.Log.Error("out of file descriptors: raise the process's limit of open files", zap.Error(err))
+		}
+		if full, is := errors.AsType[*memory.FullError](err); is { // only here: a client that waits for room has not failed
+			env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: full.Budget}, Words: full.Purpose})
 		}
 		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != env.Self {
 			we.Leader = env.AddressOf(elsewhere.Leader)

@@ -56,7 +56,9 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	defer b.mu.Unlock()
 	now := time.Now()
 	e := b.entryLocked(f.Cause, now)
-	b.count(&e.Cause, count, now)
+	if b.count(&f.Cause, count, now); e == nil {
+		return false
+	}
 	for step := max(stepOf(e.last), stepOf(now)-steps) + 1; step <= stepOf(now); step++ {
 		e.counts[step%steps] = 0
 	}
@@ -72,7 +74,7 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	return log
 }
 
-// entryLocked returns the entry that counts a cause, and makes it the most recent one.
+// entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
 func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
 		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[string]int)
@@ -93,6 +95,9 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	e = &entry{last: now}
 	if order.Len() == mostCauses {
 		oldest := order.Back().Value.(*entry)
+		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute { // many failing queues would displace each other
+			return nil
+		}
 		e.logged = oldest.logged // so ever new causes cannot fill the log
 		b.removeLocked(oldest)
 	}

@@ -111,7 +111,8 @@ func TestCausesAndLabelsAreBounded(t *testing.T) {
 	if other := totals[Labels{Kind: diagnose.Dropped, Consumer: otherConsumers}]; other != 1000-mostNamed || len(totals) != mostNamed+2 {
 		t.Errorf("%d series, and %d failures of other consumers", len(totals), other)
 	}
-	if kept := len(b.Recent()); kept != mostCauses+1 {
+	first := func(f diagnose.Failure) bool { return f.Consumer == "0" }
+	if kept := len(b.Recent()); kept != mostCauses+1 || !slices.ContainsFunc(b.Recent(), first) {
 		t.Errorf("%d causes are kept", kept)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // ConnectionEnded counts a client's connection if the kernel has ended it because the client's host does not answer.
 func (b *Book) ConnectionEnded(id *auth.Identity, err error) {
-	if errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH) {
+	if !id.Node && (errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH)) {
 		host := id.Remote.Addr()
 		b.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.ClientLost, Client: host.String()}, Host: host})
 	}

@@ -54,7 +54,7 @@ const (
 )
 
 // Take counts bytes if there is room for them. Error: *FullError.
-func (a *Account) Take(bytes int64) error { return a.budget.counted(a.change(bytes, needed)) }
+func (a *Account) Take(bytes int64) error { return a.change(bytes, needed) }
 
 // TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of the budget.
 func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) == nil }
@@ -132,9 +132,9 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	case a.peer:
 		err = b.takeUpTo(bytes, 2*b.limit)
 	case a.exceedsShareLocked(bytes, n):
-		err = &FullError{Purpose: b.purpose, Limit: b.limit}
+		err = &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
 	case a.held+bytes <= b.limit/64, n == shared:
-		err = b.takeUpTo(bytes, b.limit)
+		err = b.Take(bytes)
 	default:
 		err = b.takeUpTo(bytes, b.Largest())
 	}

@@ -20,8 +20,6 @@ type Memory struct {
 	Total int64
 	// Connections returns how many bytes the connections need. The node sets it before it serves.
 	Connections func() int64
-	// Exhausted is called for each Take that fails. The node sets it before it serves.
-	Exhausted func(budget, purpose string)
 }
 
 // leastTransit has room for a few messages of the largest size.
@@ -32,7 +30,6 @@ func New(limit int64) *Memory {
 	m := &Memory{
 		Total:       limit / 12 * 7,
 		Connections: func() int64 { return 0 },
-		Exhausted:   func(string, string) {},
 		State:       Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 3},
 		Transit:     Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
 		Prefetch:    Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
@@ -90,21 +87,13 @@ func (b *Budget) Free() int64 {
 func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
 
 // Take counts bytes if there is room for them. Taking 0 bytes tells whether the budget is exceeded. Error: *FullError.
-func (b *Budget) Take(bytes int64) error { return b.counted(b.takeUpTo(bytes, b.limit)) }
-
-// counted returns the result of a Take, and reports an error to Memory.Exhausted.
-func (b *Budget) counted(err error) error {
-	if err != nil && b.of != nil {
-		b.of.Exhausted(b.name, b.purpose)
-	}
-	return err
-}
+func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.limit) }
 
 func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
 		if b.limit-b.Free()+bytes > most {
-			return &FullError{Purpose: b.purpose, Limit: b.limit}
+			return &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
 		}
 		if b.used.CompareAndSwap(used, used+bytes) {
 			return nil
@@ -114,6 +103,7 @@ func (b *Budget) takeUpTo(bytes, most int64) error {
 
 // FullError says that there is no room.
 type FullError struct {
+	Budget  string // its name
 	Purpose string
 	Limit   int64 // of the budget, in bytes
 }

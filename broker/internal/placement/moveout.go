@@ -51,6 +51,7 @@ func (pl *Placer) leave(stream uint64) {
 	pl.removing.Add(1)
 	defer func() { pl.removed.Store(new(time.Now())); pl.removing.Add(-1) }()
 	pl.replicas.CloseMoved(st, left)
+	pl.Failures.Unquote(st.ID) // later erasures may not reach this node
 	for _, i := range left {
 		group := st.Partitions[i].Group
 		log := pl.Log.With(zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group))

@@ -135,7 +135,7 @@ func (pl *Placer) change(p *replica.Partition) {
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, cluster.ErrChanged), errors.Is(err, cluster.ErrUnknownStream):
 			return // the next leader goes on, or there is another target by now
 		case err != nil && pl.Ctx.Err() == nil:
-			pl.TaskFailed("replica_move", p.Stream(), err)
+			p.TaskFailed("replica_move", err)
 			pl.Pause(time.Second)
 			return
 		case done:

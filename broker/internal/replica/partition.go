@@ -60,6 +60,11 @@ func (p *Partition) String() string {
 	return fmt.Sprintf("stream %q partition %d", p.Stream().Name, p.Number)
 }
 
+// TaskFailed is env.Env.TaskFailed for this partition.
+func (p *Partition) TaskFailed(task string, err error) {
+	p.replicas.TaskFailed(task, p.Stream(), fmt.Errorf("partition %d: %w", p.Number, err))
+}
+
 // Tombstone is what a producer keeps of a partition that is gone. It is enough to refuse batches, and holds nothing of the log.
 func (p *Partition) Tombstone() *Partition {
 	r := &Partition{Number: p.Number, Group: p.Group}

@@ -76,7 +76,7 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	err := rs.expireBefore(p, now)
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-		rs.TaskFailed("expiry", p.Stream(), err)
+		p.TaskFailed("expiry", err)
 	}
 }
 

@@ -43,7 +43,7 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 		return nil
 	case err != nil:
 		p.NoteDamage(err)
-		rs.TaskFailed("erasure", p.Stream(), err)
+		p.TaskFailed("erasure", err)
 		e.Wait(err.Error())
 		return nil
 	case !settled || p.Raft.Log().Leaving() > 0:

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"testing"
 	"time"
 
 	"google.golang.org/grpc"
@@ -97,4 +98,14 @@ func (r *trial) checkCause(fault string) {
 			r.fail("unexplained", "%s has stalled a workload, and node %d says %q, %v", fault, m.id, said, err)
 		}
 	}
+}
+
+// After the loss of a leader, the other nodes hang while they store their votes.
+func TestWhyAnswersWhileVotesHang(t *testing.T) {
+	r := &trial{world: newCluster(t, 3)}
+	r.create(&adminv1.Stream{Name: "a", Partitions: 6})
+	r.machines[0].disk.Hung, r.machines[1].disk.Hung = true, true
+	r.machines[2].kill()
+	<-time.After(stall)
+	r.checkCause("hungdisk")
 }

@@ -18,7 +18,7 @@ func (jb *Jobs) BoundBookkeeping() {
 				return
 			}
 			if err != nil && p.NoteDamage(err) == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrNotFound) {
-				jb.TaskFailed("commit_cleanup", p.Stream(), err)
+				p.TaskFailed("commit_cleanup", err)
 			}
 		}
 	}

@@ -44,7 +44,7 @@ func (jb *Jobs) PassOver(p *replica.Partition) {
 		log.Debug("removed records that are not among the newest of their key", zap.Uint64("records", done.Removed), zap.Int64("bytes", done.Bytes))
 	}
 	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
-		jb.TaskFailed("compaction", p.Stream(), err)
+		p.TaskFailed("compaction", err)
 	}
 }
 

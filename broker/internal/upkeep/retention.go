@@ -75,7 +75,7 @@ func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
 func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
 	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
-		jb.TaskFailed("retention", p.Stream(), err)
+		p.TaskFailed("retention", err)
 	}
 }
 

@@ -92,7 +92,7 @@ func (jb *Jobs) EndErasures() {
 			}
 			p.RemindFollowers()
 			if err := errors.Join(p.CollectRemoved(jb.Config().Clock()), jb.endIn(p)); err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-				jb.TaskFailed("erasure", p.Stream(), err)
+				p.TaskFailed("erasure", err)
 			}
 		}
 	})

@@ -80,6 +80,8 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		st, err := find.stream(*name)
 		if errors.Is(err, cluster.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
 			st, err = find.createOnDemand(*name, err)
+		} else if errors.Is(err, cluster.ErrUnknownStream) {
+			c.door.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error()))
 		}
 		add(name, st, err)
 	}

@@ -112,6 +112,9 @@ func (c *conn) read() {
 		}
 		n, err := c.socket.Read(buf[have:])
 		if err != nil {
+			if c.route == nil && !c.inside {
+				c.server.failures.ConnectionEnded(&c.identity, err)
+			}
 			return
 		}
 		now := time.Now()

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -60,6 +61,8 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 			if err = c.mayConsume(k); err != nil {
 				c.violates("Publish", nextPrefix+stream+"."+name, err)
 			}
+		} else if e, is := errors.AsType[*jsapi.Error](err); is && e.Code == 404 {
+			c.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err))
 		}
 		if err != nil { // as if nobody listened
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
