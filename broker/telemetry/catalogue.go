@@ -125,6 +125,7 @@ var (
 	streamBatches = define("tidewire_stream_published_batches_total", counter, "batches", "Batches that became durable, by stream. (other) sums the streams without a label of their own.", "stream")
 	streamRecords = define("tidewire_stream_published_records_total", counter, "records", "Records that became durable, by stream.", "stream")
 	streamBytes   = define("tidewire_stream_published_bytes_total", counter, "bytes", "Bytes of batches that became durable, by stream.", "stream")
+	streamAck     = define("tidewire_stream_ack_seconds", histogram, "seconds", "Ack latency by stream: the stage total of tidewire_publish_ack_seconds, with one observation for each Raft entry. A stream has 22 series, from the first publish that this node acks. (other) sums the streams without a label of their own.", "stream")
 	streamOut     = define("tidewire_stream_delivered_records_total", counter, "records", "Records that were sent to readers, by stream.", "stream")
 	streamOutSize = define("tidewire_stream_delivered_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers, by stream.", "stream")
 	streamLog     = define("tidewire_stream_log_bytes", gauge, "bytes", "Bytes in the segments of a stream's partitions.", "stream")
@@ -132,6 +133,7 @@ var (
 	streamLost    = define("tidewire_stream_lost_records_total", counter, "records", "Records that retention deleted before a consumer had finished them, once for each consumer.", "stream")
 
 	consumerLeft    = define("tidewire_consumer_left_records", gauge, "records", "Records that a consumer has not finished, in the partitions that this node leads. The node counts them every 10 s. The consumers with most records left have labels of their own, as many as telemetry.streams says. (other) sums the rest.", "stream", "consumer")
+	partitionLag    = define("tidewire_consumer_partition_lag_records", gauge, "records", "Lag of a consumer in one partition that this node leads, counted every 10 s. A node has at most as many series as telemetry.streams says: those with the most lag. A partition without lag has none. For totals, use tidewire_consumer_left_records.", "stream", "consumer", "partition")
 	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not finished; 0 if there is none.", "stream", "consumer")
 	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest program that reads a partition for a consumer has finished none of the records that it has. If this grows, a program hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 

@@ -81,6 +81,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		emit(streamLog, float64(h.Bytes), st.Label)
 		emit(streamHeld, float64(h.Records), st.Label)
 		emit(streamLost, count(&st.Lost), st.Label)
+		if st.acks.used() { // a histogram has 22 series, and followers ack nothing
+			out <- st.acks.collect(streamAck, st.Label)
+		}
 	})
 }
 
@@ -196,6 +199,11 @@ func (c *collector) collectState(emit emitter, s *State) {
 	emit(tierRead, float64(s.Tiering.ReadBytes))
 	for f, count := range s.Findings {
 		emit(findings, float64(count), f.Level, f.Kind, f.About)
+	}
+	if c.cfg.PartitionLags != nil {
+		for _, l := range c.cfg.PartitionLags() {
+			emit(partitionLag, float64(l.Records), l.Stream, l.Consumer, strconv.Itoa(l.Partition))
+		}
 	}
 	for _, b := range s.Backlogs {
 		emit(consumerLeft, float64(b.Records), b.Stream, b.Consumer)

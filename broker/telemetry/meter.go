@@ -31,6 +31,9 @@ func (m *meter) observe(v int64) {
 	m.sum.Add(u)
 }
 
+// used reports whether the meter has counted a value.
+func (m *meter) used() bool { return m.sum.Load() > 0 || m.counts[0].Load() > 0 }
+
 // collect returns the histogram as Prometheus collects it.
 func (m *meter) collect(as *Metric, labels ...string) prometheus.Metric {
 	total, buckets := uint64(0), make(map[float64]uint64, m.last)

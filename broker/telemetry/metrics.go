@@ -28,6 +28,8 @@ type Config struct {
 	Quotas func() []Quota
 	// WAL returns the figures of the write-ahead log, in the same way. nil: it is off.
 	WAL func() storage.WALStats
+	// PartitionLags returns the largest consumer lags by partition, in the same way. nil: there are none.
+	PartitionLags func() []PartitionLag
 }
 
 // State is the state of a node when metrics are collected.
@@ -124,6 +126,13 @@ func (b *Backlog) Add(records uint64, oldest int64) {
 	}
 }
 
+// PartitionLag is the lag of a consumer in one partition.
+type PartitionLag struct {
+	Stream, Consumer string
+	Partition        int
+	Records          uint64
+}
+
 // Forecast is what the node foretells.
 type Forecast struct {
 	DiskFull float64 // seconds until the disk may be full; +Inf: not within a week
@@ -169,7 +178,7 @@ func latency() meter { return meter{unit: 50_000, scale: 1e9, last: 19} }
 // New makes the metrics of a node, with a registry of their own.
 func New(cfg Config) *Metrics {
 	m := &Metrics{registry: prometheus.NewRegistry(), cfg: cfg, loops: make([]Loop, max(cfg.Loops, 1)),
-		streams: streamSet{limit: cfg.Streams, named: make(map[string]*Stream), other: Stream{Label: OtherStreams}},
+		streams: streamSet{limit: cfg.Streams, named: make(map[string]*Stream), other: Stream{Label: OtherStreams, acks: latency()}},
 		queue:   latency(), fsync: latency(), commit: latency(), total: latency(), synced: latency(),
 		batches: meter{unit: 1, scale: 1, last: 15}, bytes: meter{unit: 256, scale: 1, last: 14}}
 	m.http = prometheus.NewCounterVec(prometheus.CounterOpts{Name: httpRequests.Name, Help: httpRequests.Help}, httpRequests.Labels)
@@ -264,7 +273,9 @@ func (o *partitionObserver) Entry(t raft.EntryTimes) {
 		o.fsync.observe(int64(t.Stored.Sub(t.Storing)))
 		o.commit.observe(int64(t.Committed.Sub(t.Stored)))
 	}
-	o.total.observe(int64(t.Committed.Sub(t.Queued)))
+	total := int64(t.Committed.Sub(t.Queued))
+	o.total.observe(total)
+	o.stream.acks.observe(total)
 }
 
 // Snapshot implements raft.Observer.

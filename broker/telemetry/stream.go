@@ -14,6 +14,7 @@ type Stream struct {
 	Published, Delivered Flow
 	Lost                 atomic.Uint64 // records that retention deleted before a consumer had finished them
 
+	acks    meter
 	holders int // partitions that use it; guarded by streamSet.mu
 }
 
@@ -37,7 +38,7 @@ func (s *streamSet) take(name string) *Stream {
 	if len(s.named) >= s.limit {
 		return &s.other
 	}
-	st := &Stream{Label: name, holders: 1}
+	st := &Stream{Label: name, acks: latency(), holders: 1}
 	s.named[name] = st
 	return st
 }

@@ -37,9 +37,14 @@ func (cs *Consumers) countBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }
 	found := make(map[key]*telemetry.Backlog)
-	for _, p := range cs.replicas.Partitions.All() {
+	catalog, most := cs.Catalog.State(), max(cs.Config().MetricStreams, 0)
+	var lags []telemetry.PartitionLag
+	for at, p := range cs.replicas.Partitions.All() {
 		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).Any() {
 			continue
+		}
+		if st := catalog.Stream(p.Stream().Name); st == nil || st.ID != at.Stream {
+			continue // deleted: a new stream can have its name, and a duplicate series fails the scrape
 		}
 		states := Of(p).Watched()
 		Of(p).countLeft(states, true, &budget, &budget)
@@ -52,8 +57,15 @@ func (cs *Consumers) countBacklogs() {
 			if found[k].Add(s.Left, s.Oldest); found[k].Oldest == s.Oldest {
 				found[k].OldestDelay = s.OldestDelay
 			}
+			if s.Left > 0 {
+				lags = append(lags, telemetry.PartitionLag{Stream: k.stream, Consumer: k.consumer, Partition: int(at.Number), Records: s.Left})
+			}
+		}
+		if len(lags) > 2*most {
+			lags = largestLags(lags, most)
 		}
 	}
+	cs.PartitionLags.Store(new(largestLags(lags, most)))
 	all := make([]telemetry.Backlog, 0, len(found))
 	for _, b := range found {
 		all = append(all, *b)
@@ -61,7 +73,7 @@ func (cs *Consumers) countBacklogs() {
 	slices.SortFunc(all, func(a, b telemetry.Backlog) int {
 		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Consumer, b.Consumer))
 	})
-	if most := max(cs.Config().MetricStreams, 0); len(all) > most {
+	if len(all) > most {
 		others := telemetry.Backlog{Stream: telemetry.OtherStreams, Consumer: telemetry.OtherStreams}
 		for _, b := range all[most:] {
 			others.Add(b.Records, b.Oldest)
@@ -69,6 +81,15 @@ func (cs *Consumers) countBacklogs() {
 		all = append(all[:most], others)
 	}
 	cs.Backlogs.Store(&all)
+}
+
+// largestLags sorts the lags and returns the n largest. Names break ties, so that equal lags keep their series.
+func largestLags(all []telemetry.PartitionLag, n int) []telemetry.PartitionLag {
+	slices.SortFunc(all, func(a, b telemetry.PartitionLag) int {
+		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream),
+			cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Partition, b.Partition))
+	})
+	return all[:min(len(all), n)]
 }
 
 // Any reports whether the partition has, or had, a consumer.

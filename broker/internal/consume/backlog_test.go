@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
@@ -30,6 +31,10 @@ func TestBacklogMetrics(t *testing.T) {
 		"tidewire_consumer_left_records{consumer=c1,stream=orders}":       3,
 		"tidewire_consumer_left_records{consumer=(other),stream=(other)}": 1,
 		"tidewire_stream_lost_records_total{stream=orders}":               0,
+
+		"tidewire_consumer_partition_lag_records{consumer=c0,partition=0,stream=orders}": 6,
+		"tidewire_consumer_partition_lag_records{consumer=c1,partition=0,stream=orders}": 3,
+		"tidewire_consumer_partition_lag_records{consumer=c2,partition=0,stream=orders}": math.NaN(),
 	})
 	if age := got["tidewire_consumer_oldest_seconds{consumer=c0,stream=orders}"]; age <= 0 || age > Patience.Seconds() {
 		t.Errorf("the oldest record is %v s old", age)

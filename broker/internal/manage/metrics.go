@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"strconv"
@@ -27,6 +28,9 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 		State:  func() telemetry.State { return manager().Measure() },
 		Quotas: func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
 		WAL:    func() storage.WALStats { return manager().disk.WAL.Stats() },
+		PartitionLags: func() []telemetry.PartitionLag {
+			return *cmp.Or(manager().consumers.PartitionLags.Load(), new([]telemetry.PartitionLag))
+		},
 	})
 }
 
