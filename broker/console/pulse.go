@@ -19,6 +19,27 @@ type Pulse struct {
 	Values   map[string]float64      `json:"values"`
 	Streams  map[string]StreamCounts `json:"streams"` // those with a label in the metrics
 	Forecast *adminv1.Forecast       `json:"-"`       // nil: there is none yet
+
+	// Histograms has the buckets of the histograms in Values. A node of an older version sends none.
+	Histograms map[string]Histogram `json:"histograms,omitempty"`
+}
+
+// Histogram has the buckets of a latency metric. Each upper bound is twice the one before, and the last bucket has none.
+type Histogram struct {
+	First  float64  `json:"first"`  // upper bound of the first bucket, seconds
+	Counts []uint64 `json:"counts"` // not cumulative
+}
+
+func histogramOf(h *dto.Histogram) Histogram {
+	out, below := Histogram{Counts: make([]uint64, 0, len(h.Bucket)+1)}, uint64(0)
+	for i, b := range h.Bucket {
+		if i == 0 {
+			out.First = b.GetUpperBound()
+		}
+		out.Counts, below = append(out.Counts, b.GetCumulativeCount()-below), b.GetCumulativeCount()
+	}
+	out.Counts = append(out.Counts, h.GetSampleCount()-below)
+	return out
 }
 
 // StreamCounts counts the records of one stream on one node.
@@ -50,7 +71,8 @@ func Measure(metrics prometheus.Gatherer) (Pulse, error) {
 	if err != nil {
 		return Pulse{}, err
 	}
-	p := Pulse{Time: time.Now().UnixMilli(), Values: make(map[string]float64), Streams: make(map[string]StreamCounts)}
+	p := Pulse{Time: time.Now().UnixMilli(), Values: make(map[string]float64), Streams: make(map[string]StreamCounts),
+		Histograms: make(map[string]Histogram)}
 	for _, family := range families {
 		for _, series := range family.Metric {
 			p.add(family.GetName(), series)
@@ -77,6 +99,7 @@ func (p *Pulse) add(metric string, series *dto.Metric) {
 	case series.Histogram != nil:
 		p.Values[m.name+"Sum"] += series.Histogram.GetSampleSum()
 		p.Values[m.name+"Count"] += float64(series.Histogram.GetSampleCount())
+		p.Histograms[m.name] = histogramOf(series.Histogram)
 	default:
 		p.Values[m.name] += value
 	}

@@ -97,7 +97,7 @@ export function App() {
 function Live({ route, View }) {
   const pulses = usePoll(async (signal, previous) => {
     const latest = await call('Pulses', {}, signal)
-    const counters = latest.map(({ node, time, values }) => ({ node, time, values }))
+    const counters = latest.map(({ node, time, values, histograms }) => ({ node, time, values, histograms }))
     return { latest, samples: await remember(previous?.samples, { pulses: counters }, 'PastPulses', {}, signal) }
   }, 'pulses', 2000)
   return <View key={`${route.page} ${route.params.name}`} params={route.params} pulses={pulses} />

@@ -15,11 +15,30 @@ export function changes(before, after) {
 // perSecond returns the rate of a counter over all nodes, or null if it is not known.
 export const perSecond = (all, name) => (all.length ? sum(all, (c) => c.grown(name) / c.seconds) : null)
 
-// mean returns the mean of a histogram over all nodes, or null if it has counted nothing.
-export function mean(all, name) {
-  const n = sum(all, (c) => c.grown(`${name}Count`))
-  return n > 0 ? sum(all, (c) => c.grown(`${name}Sum`)) / n : null
+// quantile merges the buckets of a histogram over all nodes, and interpolates within a bucket as Prometheus does. It returns null if nothing
+// was counted, or if a node has counted something but has no matching buckets: that node may be the slow one.
+function quantile(q, all, name) {
+  const counts = []
+  let first
+  for (const { then, now } of all.filter((c) => c.grown(`${name}Count`) !== 0)) {
+    const [before, after] = [then.histograms?.[name], now.histograms?.[name]]
+    first ??= after?.first
+    if (!before || !after || before.first !== first || after.first !== first) return null
+    const grown = after.counts.map((n, i) => n - before.counts[i])
+    if (!grown.every((n) => n >= 0)) return null // the node has restarted
+    grown.forEach((n, i) => (counts[i] = (counts[i] ?? 0) + n))
+  }
+  let rank = q * sum(counts, (n) => n)
+  for (const [i, n] of counts.entries()) {
+    const [low, high] = [i && first * 2 ** (i - 1), first * 2 ** i]
+    if (n > 0 && rank <= n) return i === counts.length - 1 ? low : low + ((high - low) * rank) / n
+    rank -= n
+  }
+  return null
 }
+
+export const p50 = (all, name) => quantile(0.5, all, name)
+export const p99 = (all, name) => quantile(0.99, all, name)
 
 // steps returns the changes from each sample to the next.
 export const steps = (samples) => samples.slice(1).map((sample, i) => ({ time: sample.time, all: changes(samples[i], sample) }))

@@ -138,7 +138,7 @@ test('seek', async (t) => {
   node.sh("seq 0 99 | tidewire pub orders.new -; tidewire sub 'orders.>' --as billing --count 60")
   const left = () => JSON.parse(node.sh('tidewire consumer show billing --json')).lag.records
   const page = await open(t, node, 'consumers')
-  assert.deepEqual(await column(page, 'Consumers', 'Records left', 1), ['40'])
+  assert.deepEqual(await column(page, 'Consumers', 'Lag', 1), ['40'])
   await page.getByRole('link', { name: 'billing' }).click()
   await field(page, 'Continue at').selectOption('offset')
   await field(page, 'Offset').fill('90')

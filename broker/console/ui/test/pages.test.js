@@ -26,7 +26,7 @@ test('a cluster', async (t) => {
         await page.getByRole('heading', { name: title, exact: true, level: 1 }).waitFor()
         await page.locator('.command').first().waitFor()
         await inspect(page, `${device}-${place.replace(/\?.*=/, '-')}`)
-        if (device === 'desk') assert.notEqual(node.sh(await page.locator('.command code').filter({ hasNotText: 'consumer rm' }).first().textContent(), { shown: true }), '')
+        if (device === 'desk') assert.notEqual(node.sh(await page.locator('.command code:not(.findings *)').first().textContent(), { shown: true }), '')
       }
     })
   }

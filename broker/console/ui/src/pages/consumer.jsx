@@ -5,6 +5,7 @@ import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { lagColumns } from '../parts/consumertable.jsx'
 import { DeadLetters } from '../parts/deadletters.jsx'
+import { Findings, useTroubles } from '../parts/findings.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Seek } from '../parts/seek.jsx'
 import { Table, numbers } from '../parts/table.jsx'
@@ -34,6 +35,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
     const value = Number(consumer.lag?.records ?? 0)
     return { consumer, looks: await remember(previous?.looks, { value }, 'ConsumerPast', { consumer: name }, signal) }
   }, name, 2000)
+  const troubles = useTroubles()
   const forecasts = (pulses.data?.latest ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
   return (
     <Page kind="Consumer" title={name}>
@@ -41,13 +43,14 @@ export function Consumer({ params: { name = '' }, pulses }) {
         {({ consumer: c, looks }) => (
           <>
             {c.unknownPartitions > 0 && <p class="notice warning">The figures lack {counted(c.unknownPartitions, 'partition')} whose leader does not answer.</p>}
+            <Findings here all={troubles.data?.get(`consumer ${name}`) ?? []} />
             <div class="charts">
               <div class="card">
                 <Facts of={[
                   ['Kind', c.kind],
                   ['Subjects', <code>{c.filters.join(' ')}</code>],
                   ['Members', c.members.join(', ') || 'none'],
-                  ['Records left', `${c.lag?.atMost ? 'up to ' : ''}${count(c.lag?.records ?? 0)}`],
+                  ['Lag', `${c.lag?.atMost ? 'up to ' : ''}${counted(c.lag?.records ?? 0, 'record')}`],
                   c.lag?.oldest && ['Behind by', age(c.lag.oldest)],
                   c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
                   c.lost > 0 && ['Lost to retention', count(c.lost)],

@@ -4,14 +4,15 @@ import { age, count, counted, rate, size, sizeRate, span } from '../format.js'
 import { Autopilot } from '../parts/autopilot.jsx'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
+import { OlderNodes } from '../parts/oldernodes.jsx'
 import { Badge, Field, Loaded, Page, Prose, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
-import { mean, perSecond, steps } from '../rates.js'
+import { p50, p99, perSecond, steps } from '../rates.js'
 import { href } from '../route.js'
 
 function state(n) {
-  if (!n.reachable) return <Badge level="problem">down{n.heardTime && ` for ${age(n.heardTime)}`}</Badge>
+  if (!n.reachable) return <Badge level="problem">down{n.heardTime && <span class="minor"> for {age(n.heardTime)}</span>}</Badge>
   if (n.removing) return <Badge level="warning">leaving</Badge>
   if (n.drained) return <Badge level="warning">drained</Badge>
   return n.slow ? <Badge level="warning">slow disk</Badge> : <Badge level="good">up</Badge>
@@ -19,19 +20,25 @@ function state(n) {
 
 function disk({ id, disk: d }) {
   if (!(d?.totalBytes > 0)) return '–'
-  return <><meter aria-label={`Used part of the disk of node ${id}`} high={0.85} value={1 - d.freeBytes / d.totalBytes} /> {size(d.freeBytes)} of {size(d.totalBytes)} free</>
+  const used = 1 - d.freeBytes / d.totalBytes
+  return (
+    <span class="disk">
+      <span><meter aria-label={`Used part of the disk of node ${id}`} high={0.85} value={used} /> {Math.floor(100 * used)}% used</span>{' '}
+      <span>{size(d.freeBytes)} <span class="minor">of {size(d.totalBytes)} </span>free</span>
+    </span>
+  )
 }
 
 const nodeColumns = (nodes) => [
   { title: 'Node', cell: (n) => n.id },
   { title: 'State', cell: state },
+  { title: 'Disk', cell: disk },
   ...(nodes.some((n) => n.zone) ? [{ title: 'Zone', cell: (n) => n.zone || '–' }] : []),
-  { title: 'Address', cell: (n) => <code>{n.address}</code> },
+  { title: 'Address', class: 'minor', cell: (n) => <code>{n.address}</code> },
   { title: 'In the catalog', class: 'minor', cell: (n) => n.role },
   numbers('Replicas', (n) => n.partitions, count),
   numbers('Leads', (n) => n.leads, count),
   numbers('Records behind', (n) => n.lag, count),
-  { title: 'Disk', cell: disk },
   { title: 'Version', class: 'minor', cell: (n) => n.version || '–' },
 ]
 
@@ -78,8 +85,10 @@ export function Nodes({ pulses }) {
             )}
             <div class="charts">
               <Chart title="Records in" times={times} format={rate} lines={lines(perSecond, 'published')} />
-              <Chart title="Mean time of a sync" times={times} format={span} lines={lines(mean, 'fsync')} />
+              <Chart title="Fsync latency, p50" times={times} format={span} lines={lines(p50, 'fsync')} />
+              <Chart title="Fsync latency, p99" times={times} format={span} lines={lines(p99, 'fsync')} />
             </div>
+            <OlderNodes pulses={pulses.data?.latest} />
             <Autopilot />
             <Partitions nodes={cluster.nodes} />
           </>

@@ -4,9 +4,10 @@ import { Chart } from '../parts/chart.jsx'
 import { ClusterForecast } from '../parts/clusterforecast.jsx'
 import { Findings } from '../parts/findings.jsx'
 import { Forecasts } from '../parts/forecasts.jsx'
+import { OlderNodes } from '../parts/oldernodes.jsx'
 import { Facts, Failure, Page, Section } from '../parts/page.jsx'
 import { usePoll } from '../poll.js'
-import { lacking, mean, perSecond, steps } from '../rates.js'
+import { lacking, p50, p99, perSecond, steps } from '../rates.js'
 
 export function Overview({ pulses }) {
   const examined = usePoll((signal) => call('Examine', { withState: true }, signal), 'examined', 5000)
@@ -35,11 +36,13 @@ export function Overview({ pulses }) {
         {!report && <p class={error ? 'muted' : 'muted loading'}>{error ? 'Not known.' : 'Loading…'}</p>}
       </Section>
       <Section title="Now">
-        <div class="charts">
+        <div class="charts pairs">
           <Chart title="Records" times={times} format={rate} lines={[line('in', perSecond, 'published'), line('out', perSecond, 'delivered')]} />
           <Chart title="Bytes" times={times} format={sizeRate} lines={[line('in', perSecond, 'publishedBytes'), line('out', perSecond, 'deliveredBytes')]} />
-          <Chart title="Mean time" times={times} format={span} lines={[line('to ack', mean, 'ack'), line('of a sync', mean, 'fsync')]} />
+          <Chart title="Ack latency" times={times} format={span} lines={[line('p50', p50, 'ack'), line('p99', p99, 'ack')]} />
+          <Chart title="Fsync latency" times={times} format={span} lines={[line('p50', p50, 'fsync'), line('p99', p99, 'fsync')]} />
         </div>
+        <OlderNodes pulses={latest} />
         {lacks.length > 0 && <p class="muted">The charts lack the figures of {lacks.join(', ')}.</p>}
       </Section>
       <Section title="Forecasts"><ClusterForecast /><Forecasts all={latest.map((p) => p.forecast)} /></Section>

@@ -1,31 +1,59 @@
-import { count, size, span, until } from '../format.js'
+import { count, counted, size, span, until } from '../format.js'
 import { href } from '../route.js'
+import { useTroubles } from './findings.jsx'
 import { Badge } from './page.jsx'
 import { Table, numbers } from './table.jsx'
 
 // lagColumns are for rows with a lag: consumers, or their partitions.
 export const lagColumns = [
-  { ...numbers('Records left', (c) => c.lag?.records, count), cell: (c) => `${c.lag?.atMost ? '≤ ' : ''}${count(c.lag?.records ?? 0)}` },
+  { ...numbers('Lag', (c) => c.lag?.records, count), cell: (c) => `${c.lag?.atMost ? '≤ ' : ''}${count(c.lag?.records ?? 0)}` },
   numbers('Behind by', (c) => (c.lag?.oldest ? -until(c.lag.oldest) : null), span),
   numbers('Size left', (c) => c.lag?.bytes, size, 'minor'),
 ]
 
+// rank puts problems first, then warnings.
+const rank = (c) => ({ problem: 0, warning: 1 })[c.findings[0]?.level] ?? 2
+
+function trouble({ name, findings }) {
+  if (!findings.length) return '–'
+  const [{ level, kind, what }] = findings
+  return (
+    <span title={findings.map((f) => f.what).join('\n')}>
+      <Badge level={level}>
+        <span role="img" aria-label={level}>{level === 'problem' ? '✕' : '!'}</span> {kind.replace(/^consumer-/, '')}
+        {findings.length > 1 && ` +${findings.length - 1}`}
+      </Badge>
+      <span class="minor"> {what.replace(`Consumer ${name} `, 'It ').replace(`Queue ${name} `, 'It ')}</span>
+    </span>
+  )
+}
+
 const columns = [
-  { title: 'Name', sort: (c) => c.name, cell: (c) => <a href={href('consumer', { name: c.name })}>{c.name}</a> },
+  { title: 'Name', class: 'cut', sort: (c) => c.name, cell: (c) => <a href={href('consumer', { name: c.name })} title={c.name}>{c.name}</a> },
+  { title: 'Trouble', class: 'grow trouble', sort: rank, cell: trouble },
   ...lagColumns,
-  { ...numbers('Members', (c) => c.members.length, count), cell: (c) => c.members.length || <Badge level={c.lag?.records > 0 ? 'warning' : ''}>none</Badge> },
+  { ...numbers('Members', (c) => c.members.length, count), cell: (c) => c.members.length || 'none' },
   { title: 'Kind', class: 'minor', sort: (c) => c.kind, cell: (c) => c.kind },
-  { title: 'Subjects', class: 'minor grow', cell: (c) => <code>{c.filters.join(' ')}</code> },
+  { title: 'Subjects', class: 'minor cut', cell: (c) => <code>{c.filters.join(' ')}</code> },
 ]
 
-// ConsumerTable shows the result of listConsumers.
+// ConsumerTable shows the result of listConsumers. Consumers about which the node has a problem or a warning come first.
 export function ConsumerTable({ consumers, unanswered, empty }) {
+  const troubles = useTroubles()
+  const rows = consumers.map((c) => ({ ...c, findings: troubles.data?.get(`consumer ${c.name}`) ?? [] })).sort((a, b) => rank(a) - rank(b))
+  const failing = rows.filter((c) => c.findings.length).length
   return (
     <>
       {unanswered.length > 0 && (
         <p class="notice warning">Partitions of {unanswered.slice(0, 5).map((u) => u.stream).join(', ')}{unanswered.length > 5 && ' and more'} do not answer, so consumers may be missing.</p>
       )}
-      <Table label="Consumers" columns={columns} rows={consumers} id={(c) => c.name} empty={empty} />
+      {troubles.error && <p class="notice warning">The Trouble column may be incomplete or out of date: {troubles.error.message}</p>}
+      {failing > 0 && (
+        <p class={`notice ${rows[0].findings[0].level}`}>
+          {count(failing)} of {counted(rows.length, 'consumer')} {failing === 1 ? 'needs' : 'need'} attention. Select a name to see what helps.
+        </p>
+      )}
+      <Table label="Consumers" columns={columns} rows={rows} id={(c) => c.name} empty={empty} />
     </>
   )
 }

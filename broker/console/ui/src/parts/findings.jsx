@@ -1,5 +1,7 @@
 import { useContext, useState } from 'preact/hooks'
+import { call } from '../api.js'
 import { count } from '../format.js'
+import { usePoll } from '../poll.js'
 import { href } from '../route.js'
 import { Session } from '../session.js'
 import { withServer } from '../shell.js'
@@ -14,8 +16,14 @@ function linkTo(about) {
   return kind === 'stream' || kind === 'consumer' ? href(kind, { name }) : href('nodes')
 }
 
-// Findings shows what the node has found, in its words.
-export function Findings({ all }) {
+// useTroubles polls the problems and warnings. Its data maps what they are about to the findings, the most serious first.
+export const useTroubles = () => usePoll(async (signal) => {
+  const { report } = await call('Examine', {}, signal)
+  return Map.groupBy(report.findings.filter((f) => f.level === 'problem' || f.level === 'warning'), (f) => f.about)
+}, 'troubles', 5000)
+
+// Findings shows what the node has found, in its words. here means that they are about the subject of this page.
+export function Findings({ all, here }) {
   const { server } = useContext(Session)
   const [everything, setEverything] = useState(false)
   if (!all.length) return null
@@ -26,7 +34,7 @@ export function Findings({ all }) {
           <li class={level}>
             <Badge level={level}>{level}</Badge>
             <div>
-              <p><strong>{what}</strong> <a href={linkTo(about)}>Look closer</a></p>
+              <p><strong>{what}</strong> {!here && <a href={linkTo(about)}>Look closer</a>}</p>
               {why && <p>{why}</p>}
               {remedies.map(({ text, command }) => (
                 <div class="remedy">

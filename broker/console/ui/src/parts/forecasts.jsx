@@ -10,8 +10,8 @@ const diskColumns = [
   { title: 'Disk full', cell: (f) => foretold(f.disk.fullTime) },
   { title: 'Early (10%)', class: 'minor', cell: (f) => foretold(f.disk.earlyTime) },
   { title: 'Late (90%)', class: 'minor', cell: (f) => foretold(f.disk.lateTime) },
-  { title: 'Grows most', cell: (f) => (f.disk.stream ? <a href={href('stream', { name: f.disk.stream })}>{f.disk.stream}</a> : '–') },
-  { title: 'Error so far', cell: ({ stored }) => (stored.compared ? `${Math.round(100 * stored.error)}%${stored.sure ? '' : ', not sure yet'}` : 'not known yet') },
+  { title: 'Grows most', class: 'grow', cell: (f) => (f.disk.stream ? <a href={href('stream', { name: f.disk.stream })}>{f.disk.stream}</a> : '–') },
+  { title: 'Error so far', class: 'minor', cell: ({ stored }) => (stored.compared ? `${Math.round(100 * stored.error)}%${stored.sure ? '' : ', not sure yet'}` : 'not known yet') },
 ]
 
 const consumerColumns = [
@@ -38,6 +38,7 @@ export function Forecasts({ all }) {
       {[...missing].map(([why, nodes]) => <p class="muted">No forecast for node {nodes.join(', ')}: {why}</p>)}
       {known.length > 0 && <Table label="Forecasts of disks" columns={diskColumns} rows={known} id={(f) => f.node} />}
       {consumers.length > 0 && <Table label="Forecasts of consumers" columns={consumerColumns} rows={consumers} id={(c) => `${c.node} ${c.stream} ${c.consumer}`} />}
+      {consumers.length > 0 && <p class="muted">Only the consumers with the most lag have a forecast. <a href={href('consumers')}>Show all consumers</a></p>}
       <div class="charts">{known.map((f) => <Stored key={f.node} node={f.node} stored={f.stored} />)}</div>
       <Command verb="forecast" />
     </>

@@ -9,7 +9,7 @@ export function StreamField({ value, onValue }) {
   const found = usePoll((signal) => call('ListStreams', { namePrefix: value, pageSize: 20 }, signal), value, 0)
   return (
     <>
-      <Field label="Stream" list={id} required value={value} onValue={onValue} />
+      <Field label="Stream" placeholder={found.data?.nextPageToken ? 'type to see more names' : undefined} list={id} required value={value} onValue={onValue} />
       <datalist id={id}>{found.data?.streams.map((s) => <option value={s.name} />)}</datalist>
     </>
   )

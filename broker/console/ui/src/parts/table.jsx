@@ -1,10 +1,12 @@
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { count } from '../format.js'
 
 const rowHeight = 36 // px; style.css makes every row this high
 const windowRows = 80 // more than fit into the box of a table, with a reserve on both sides
 const reserve = 20
 
 // Table shows any number of rows. Only those near the visible part are in the document; two empty rows take the room of the others.
+// If rows or columns do not fit, a line below the table says so, because many systems hide scroll bars.
 //
 // A column has a title and cell(row). It may have sort(row), which returns what to sort by, and the classes number (aligned to the right),
 // minor (hidden on a phone) or grow (takes the rest of the width, and cuts its text). id(row) tells the rows apart.
@@ -25,6 +27,7 @@ export function Table({ label, columns, rows, id, empty }) {
     return true
   }
   useLayoutEffect(() => void focus())
+  const hint = useScrollHint(box, rows.length)
   const pressed = (e) => {
     const at = e.target.closest('tr')?.ariaRowIndex - 2 // NaN in the box itself
     const to = { ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: sorted.length - 1 }[e.key]
@@ -40,26 +43,53 @@ export function Table({ label, columns, rows, id, empty }) {
 
   if (!rows.length) return <p class="empty">{empty}</p>
   return (
-    <div class="table" ref={box} role="group" aria-label={label} tabIndex={0} onKeyDown={pressed}
-      onScroll={(e) => setScrolled(Math.floor(e.target.scrollTop / rowHeight))}>
-      <table aria-label={label} aria-rowcount={sorted.length + 1}>
-        <thead>
-          <tr aria-rowindex={1}>
-            {columns.map((c) => (
-              <th scope="col" class={c.class} aria-sort={order?.title === c.title ? (order.down ? 'descending' : 'ascending') : undefined}>
-                {c.sort ? <button onClick={() => sortBy(c)}>{c.title}</button> : c.title}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {spacer(first)}
-          {shown.map((row, i) => <tr key={id(row)} aria-rowindex={first + i + 2}>{columns.map((c) => <td class={c.class}>{c.cell(row)}</td>)}</tr>)}
-          {spacer(sorted.length - first - shown.length)}
-        </tbody>
-      </table>
-    </div>
+    <>
+      <div class="table" ref={box} role="group" aria-label={label} tabIndex={0} onKeyDown={pressed}
+        onScroll={(e) => setScrolled(Math.floor(e.target.scrollTop / rowHeight))}>
+        <table aria-label={label} aria-rowcount={sorted.length + 1}>
+          <thead>
+            <tr aria-rowindex={1}>
+              {columns.map((c) => (
+                <th scope="col" class={c.class} aria-sort={order?.title === c.title ? (order.down ? 'descending' : 'ascending') : undefined}>
+                  {c.sort ? <button onClick={() => sortBy(c)}>{c.title}</button> : c.title}
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {spacer(first)}
+            {shown.map((row, i) => <tr key={id(row)} aria-rowindex={first + i + 2}>{columns.map((c) => <td class={c.class}>{c.cell(row)}</td>)}</tr>)}
+            {spacer(sorted.length - first - shown.length)}
+          </tbody>
+        </table>
+      </div>
+      {hint && <p class="scroll-hint">{hint}</p>}
+    </>
   )
+}
+
+// useScrollHint returns a text about the part of a table that its box hides, or '' if all of it fits.
+function useScrollHint(box, rows) {
+  const [hint, setHint] = useState('')
+  useLayoutEffect(() => {
+    const el = box.current
+    if (!el) return undefined
+    const measure = () => {
+      const [tall, wide] = [el.scrollHeight > el.clientHeight + 1, el.scrollWidth > el.clientWidth + 1]
+      const first = Math.max(Math.round(el.scrollTop / rowHeight), 0) + 1
+      const last = Math.min(Math.round((el.scrollTop + el.clientHeight) / rowHeight) - 1, rows) // the header takes one row
+      const more = [tall && 'rows', wide && 'columns'].filter(Boolean).join(' and ')
+      setHint(more && `${tall ? `Rows ${count(first)}–${count(last)} of ${count(rows)}. ` : ''}Scroll for more ${more}.`)
+    }
+    const resized = new ResizeObserver(measure)
+    for (const part of [el, el.firstChild]) resized.observe(part)
+    el.addEventListener('scroll', measure)
+    return () => {
+      resized.disconnect()
+      el.removeEventListener('scroll', measure)
+    }
+  }, [rows])
+  return hint
 }
 
 function sort(rows, column, down) {
