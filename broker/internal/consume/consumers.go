@@ -27,6 +27,7 @@ type Consumers struct {
 	idleSince        atomic.Pointer[time.Time]        // see watchProgress
 	idle             idleGroups
 	Backlogs         atomic.Pointer[[]telemetry.Backlog]
+	PartitionLags    atomic.Pointer[[]telemetry.PartitionLag]
 }
 
 // New returns the Consumers of a node. It starts nothing.

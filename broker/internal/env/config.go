@@ -201,7 +201,7 @@ type Config struct {
 	// Commit is the commit from which this software was built, for /version and metrics. Default: unknown.
 	Commit string
 	// MetricStreams is how many streams have a label of their own in metrics. The others are summed. Default 100; negative: none. Each
-	// label costs seven series.
+	// label costs up to 30 series.
 	MetricStreams int
 	// Pprof serves profiles at /debug/pprof, to clients on this machine.
 	Pprof bool
