@@ -4,17 +4,12 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // hideFacts takes from the nodes what the viewer may not see. seen has the ids of its streams.
 func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool) {
-	consumers := make(map[string]bool)
-	for _, c := range l.Consumers {
-		consumers[c.Name] = true
-	}
 	own := func(user string) bool { return v.clients || v.user != "" && v.user == user }
 	for _, n := range l.Nodes {
 		if !v.clients {
@@ -35,12 +30,12 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 			case f.Stream != 0:
 				return !seen[f.Stream]
 			}
-			return f.Consumer != "" && !v.clients && !consumers[f.Consumer]
+			return f.Consumer != "" && !v.clients
 		})
 		for i := range n.Failures {
 			f := &n.Failures[i]
 			// The reason for a Kafka refusal is written for operators, and may name other users.
-			if f.Filters != nil && !v.reads(f.Filters) || f.Protocol == roster.Kafka && f.Topic == "" && !v.clients {
+			if f.Filters != nil && !v.reads(f.Filters) || f.Code != "" && f.Topic == "" && !v.clients {
 				f.Words = ""
 			}
 		}

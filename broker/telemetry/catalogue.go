@@ -137,6 +137,14 @@ var (
 	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not finished; 0 if there is none.", "stream", "consumer")
 	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest program that reads a partition for a consumer has finished none of the records that it has. If this grows, a program hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 
+	failures = define("tidewire_failures_total", counter, "failures", "Failures in all protocols, by kind. "+
+		"refused: a request or connection, by protocol and reason. redelivered, dead_lettered, dropped: a record of a queue. "+
+		"rebalanced: a member has left a consumer group; a native member counts once for each of its partitions. "+
+		"exhausted: a memory budget had no room. background: an attempt of a task. link_lost, client_lost: a connection to a node has "+
+		"broken, or one to a client has timed out. restarted: by crash or shutdown, over the life of the data directory. "+
+		"300 series can have a consumer's name, each until an hour after its last failure. (other) sums the rest.",
+		"kind", "reason", "protocol", "consumer")
+
 	findings = define("tidewire_findings", gauge, "findings", "The problems and warnings that tidewire why shows for the whole cluster, as this node sees it. The node examines the cluster every 10 s. about is cluster, or a kind and a name, such as node 2. As many streams and consumers as telemetry.streams says have labels of their own. (other) sums the rest.", "level", "kind", "about")
 
 	forecastFull  = define("tidewire_forecast_disk_full_seconds", gauge, "seconds", "In how many seconds the disk may be full, at the level that warnings use: 30% of the possible courses are faster. +Inf: not within a week. Missing while the node has no learned forecast that is good enough.")

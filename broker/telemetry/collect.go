@@ -50,6 +50,11 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.collectState(emit, &s)
 	c.collectQuotas(emit)
 	c.collectWAL(emit)
+	if c.cfg.Failures != nil {
+		for f, total := range c.cfg.Failures() {
+			emit(failures, float64(total), f.Kind, f.Reason, f.Protocol, f.Consumer)
+		}
+	}
 
 	out <- c.queue.collect(ackSeconds, "queue")
 	out <- c.fsync.collect(ackSeconds, "fsync")

@@ -30,7 +30,12 @@ type Config struct {
 	WAL func() storage.WALStats
 	// PartitionLags returns the largest consumer lags by partition, in the same way. nil: there are none.
 	PartitionLags func() []PartitionLag
+	// Failures returns the counts of failures, in the same way. nil: there are none.
+	Failures func() map[Failure]uint64
 }
+
+// Failure has the labels of tidewire_failures_total.
+type Failure struct{ Kind, Reason, Protocol, Consumer string }
 
 // State is the state of a node when metrics are collected.
 type State struct {

@@ -46,6 +46,7 @@ func TestCatalogue(t *testing.T) {
 	m := New(Config{Version: "1", Commit: "c", Go: "go", Protocol: 1, Streams: 1, Quotas: func() []Quota { return []Quota{{Used: new(uint64)}} }, State: func() State {
 		return State{Dropped: []Tally{{"idle", 1}}, Handshakes: []Tally{{"ok", 1}}, Certificates: []Certificate{{"node", time.Now()}}, Memory: []Budget{{"publish", 1, 2}}, Backlogs: []Backlog{{Stream: "s", Consumer: "c", Records: 1, Oldest: 1}}, Findings: map[Finding]int{{"problem", "node-down", "node 2"}: 1}, Held: map[string]Held{}, Forecast: &Forecast{Losses: []Loss{{"s", "c", 1}}}}
 	}})
+	m.cfg.Failures = func() map[Failure]uint64 { return map[Failure]uint64{{"refused", "AUTH", "http", ""}: 1} }
 	m.cfg.PartitionLags = func() []PartitionLag { return []PartitionLag{{"s", "c", 0, 1}} }
 	m.Stream("s").acks.observe(1)
 	m.HTTP("/", 200)

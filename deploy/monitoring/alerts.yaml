@@ -127,8 +127,23 @@ groups:
           summary: "{{ $labels.job }} has the problem {{ $labels.kind }} ({{ $labels.about }})"
           description: "`tidewire why` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireproblem
+      - record: cluster:tidewire_findings:failures
+        expr: |-
+          cluster:tidewire_findings:other{
+            level="warning",
+            kind=~"client-refused|clients-lost|topic-missing|memory-exhausted|node-(restarting|flapping)|consumer-(dropping|dead-letters|failing|rebalancing)",
+          }
+      # The range bridges the times in which a node that keeps crashing is down.
+      - alert: TidewireRepeatedFailures
+        expr: max_over_time(cluster:tidewire_findings:failures[3m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has repeated failures: {{ $labels.kind }} ({{ $labels.about }})"
+          description: "`tidewire why` has the counts and the last error, and says what helps."
+          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirerepeatedfailures
       - alert: TidewireWarning
-        expr: cluster:tidewire_findings:other{level="warning"}
+        expr: cluster:tidewire_findings:other{level="warning"} unless cluster:tidewire_findings:failures
         for: 1h
         labels: {severity: warning}
         annotations:

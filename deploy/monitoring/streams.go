@@ -24,6 +24,8 @@ var streamsDashboard = dashboard{
 				queries: []query{{"{{consumer}}: {{stream}}", `topk(10, sum by (stream, consumer) (tidewire_consumer_left_records{NODES, stream=~"$stream", consumer=~"$consumer"}))`}}},
 			{title: "Oldest record left by consumer", unit: "s", help: "How far the 10 slowest consumers are behind. Compare it with the time for which the stream keeps records.",
 				queries: []query{{"{{consumer}}: {{stream}}", `topk(10, max by (stream, consumer) (tidewire_consumer_oldest_seconds{NODES, stream=~"$stream", consumer=~"$consumer"}))`}}},
+			{title: "Failures", unit: "ops", help: "The 10 most frequent failures of the whole cluster, such as refusals, redeliveries and dropped jobs. `tidewire why` has their last errors.",
+				queries: []query{{"{{kind}} {{consumer}} {{protocol}} {{reason}}", `topk(10, sum by (kind, consumer, protocol, reason) (rate(tidewire_failures_total{NODES}[$__rate_interval])))`}}},
 			{title: "Lag by partition", unit: "short", help: "The 10 partitions with the most consumer lag. One line far above the others points to a hot key or a stuck member. Each node reports only its largest lags (telemetry.streams).",
 				queries: []query{{"{{consumer}}: {{stream}}/{{partition}}", `topk(10, max by (stream, consumer, partition) (tidewire_consumer_partition_lag_records{NODES, stream=~"$stream", consumer=~"$consumer"}) > 0)`}}},
 		}},

@@ -107,7 +107,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
 	failures := s.failuresOf(c)
-	restarts := failures.exits.continues() && idle >= failures.exits.Ago+2*FailureStep || failures.redelivered.continues() // and does not get further
+	restarts := failures.exitsWithin(idle) || failures.redelivered.continues()
 	absent := len(c.Members) == 0 && !restarts
 	switch blocked := blockedIn(c, patience); {
 	case c.MostIdle.GetPausedUntil() != nil:
@@ -243,7 +243,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
-	case failures.exits.continues():
+	case failures.exitsWithin(p.Idle.AsDuration()):
 		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
 			offset, failures.exits.lastExit())
 	case len(c.Members) == 0:

@@ -19,6 +19,9 @@ const (
 	churnSteps = 6
 )
 
+// Terminated is the error of a record that a NATS client drops on purpose.
+const Terminated = "TERM"
+
 // consumerFailures are the failures of one consumer.
 type consumerFailures struct {
 	redelivered, deadLettered, dropped tally
@@ -67,6 +70,11 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	}
 }
 
+// exitsWithin reports whether members have repeatedly left during the last time, and continue to.
+func (c *consumerFailures) exitsWithin(last time.Duration) bool {
+	return c.exits.continues() && time.Duration(c.exits.steps()[repeatedSteps-1])*FailureStep <= last
+}
+
 func (s *Snapshot) failuresOf(c *adminv1.Consumer) *consumerFailures {
 	if found := s.failing()[c.Name]; found != nil {
 		return found
@@ -95,10 +103,10 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		f := found.add(levelNote, "consumer-dropping", AboutConsumer(c), "Queue %s has dropped %s, last %s ago.", c.Name,
 			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
 			because("Its workers have rejected them or failed on each delivery, and the queue keeps no dead letters.").lastError(t).
-			do("Fix the worker. To keep such records, have it open the queue with a dead-letter subject.")
+			do("Fix the worker. To keep such records, give the queue a dead-letter subject, or store a NATS consumer's advisories in a stream.")
 		if t.continues() && t.exceeds(manyGivenUp, c) {
 			f.Level = LevelProblem
-		} else if t.Ago < FailureWindow {
+		} else if t.Ago < FailureWindow && (t.Words != Terminated || t.exceeds(manyGivenUp, c)) {
 			f.Level = levelWarning
 		}
 		if from, ok := s.rewind(c, t.Stored); ok {
@@ -123,7 +131,10 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 func (s *Snapshot) rewind(c *adminv1.Consumer, ms int64) (to time.Time, ok bool) {
 	age := s.Now.Sub(time.UnixMilli(ms))
 	for _, p := range c.PartitionStates {
-		if p.Delayed > 0 || p.Lag.GetRecords() > 0 && p.Lag.Oldest == nil {
+		// The age of a backlog in object storage is only an estimate.
+		st := s.Named[p.Stream]
+		inexact := p.Lag.GetOldest() == nil || st == nil || st.Tiering != nil
+		if p.Delayed > 0 || p.Lag.GetRecords() > 0 && inexact {
 			return to, false
 		}
 		age = max(age, s.storedFor(p))
@@ -165,7 +176,7 @@ func (t *tally) lastExit() string {
 func (s *Snapshot) examineUncommitted(found *Findings) {
 	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
 		failures := s.failing()[name]
-		if s.Unanswered || failures.exits.Stream != 0 || !failures.lost.continues() && !failures.exits.repeats(churnSteps) {
+		if s.Unanswered || failures.exits.Protocol != "kafka" || !failures.lost.continues() && !failures.exits.repeats(churnSteps) {
 			continue
 		}
 		if !slices.ContainsFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == name }) {

@@ -13,6 +13,7 @@ const (
 	expiryWarning = 30 * 24 * time.Hour
 	// longestUnused is how long after its last use a credential can count as in use. It covers a nightly job.
 	longestUnused = 36 * time.Hour
+	shortLife     = 24 * time.Hour
 	// replacedAfter is how long a credential must be unused before a newer one counts as its replacement.
 	replacedAfter = 15 * time.Second
 )
@@ -38,13 +39,18 @@ func (c *Credential) InUse() bool {
 	return c.Ago < min(max(FailureWindow, c.Ends.Sub(c.Begins)/4), longestUnused)
 }
 
+// abandoned reports whether a short-lived credential has served a job that has ended.
+func (c *Credential) abandoned(now time.Time) bool {
+	return c.Ends.Sub(c.Begins) <= shortLife && c.Ago > time.Minute+max(now.Sub(c.Ends), 0)
+}
+
 // expiring returns the credentials that are due and in use, each once, the first to end first.
 func (s *Snapshot) expiring() (due []Credential) {
 	byUser := make(map[string][]Credential)
 	for _, n := range s.Nodes {
 		for _, c := range n.Credentials {
 			byUser[c.User] = append(byUser[c.User], c)
-			if !c.Due(s.Now) {
+			if !c.Due(s.Now) || c.abandoned(s.Now) {
 				continue
 			}
 			i := slices.IndexFunc(due, func(d Credential) bool { return d.User == c.User && d.Token == c.Token && d.Ends.Equal(c.Ends) })
@@ -76,7 +82,7 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 			f = found.add(levelWarning, "credential-expires", "cluster", "%s expired on %s, so the nodes refuse its clients.", whose, c.date())
 			if about.Kind != "" { // the node does not know which streams the client would use
 				f.Level = levelNote
-			} else if c.Ago < time.Minute-left {
+			} else if c.Ago < min(time.Minute-left, FailureWindow) {
 				f.Level = LevelProblem
 			}
 		case about.Kind == "":

@@ -220,7 +220,7 @@ func (s *Snapshot) examineExternal(found *Findings, n *Node) {
 			continue
 		}
 		found.add(levelWarning, "external-address", n.About(), what, n.Id, other.Id).
-			shares(n, "", "The external addresses of %s are missing or not unique.").
+			shares(n, what, "The external addresses of %s are missing or not unique.").
 			because("Outside clients may not reach the partitions that it leads.").
 			do("Set advertise-external to an address that leads only to this node, and restart the node.")
 		return

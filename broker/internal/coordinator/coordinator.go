@@ -23,7 +23,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -50,7 +49,7 @@ type Coordinator struct {
 	// it passes on the answer of a Join, Sync or Commit.
 	Changed func(name string)
 	// Left reports a member that has left, or is lost because it has timed out, and how many others stay.
-	Left func(name, member string, lost bool, others int)
+	Left func(name string, member *JoinRequest, lost bool, others int)
 
 	groups map[string]*group   // by key
 	named  map[string][]*group // by name, the oldest first
@@ -63,7 +62,7 @@ func New(budget *memory.Budget, unique func() string) *Coordinator {
 	return &Coordinator{
 		Count:   func(string, bool) (func(), error) { return func() {}, nil },
 		Changed: func(string) {},
-		Left:    func(string, string, bool, int) {},
+		Left:    func(string, *JoinRequest, bool, int) {},
 		groups:  make(map[string]*group), named: make(map[string][]*group),
 		memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique,
 	}
@@ -151,7 +150,7 @@ func (c *Coordinator) Leave(now time.Time, r Ref) error {
 
 func (c *Coordinator) remove(now time.Time, g *group, m *member, lost bool) {
 	g.remove(now, m)
-	c.Left(nameOf(g.key), strings.TrimSpace(m.request.ClientID+" at "+strings.TrimPrefix(m.request.Host, "/")), lost, len(g.members))
+	c.Left(nameOf(g.key), &m.request, lost, len(g.members))
 }
 
 // Tick ends what has taken too long. The interval of its calls is the precision of all timeouts.

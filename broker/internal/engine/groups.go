@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -61,9 +60,7 @@ const tickEvery = 50 * time.Millisecond
 func (en *Engine) newCoordinator() *coordinator.Coordinator {
 	all := coordinator.New(&en.Memory.State, rand.Text)
 	all.Changed = func(name string) { en.groups.tenure.changed(name) }
-	all.Left = func(name, member string, lost bool, others int) {
-		en.Failures.Add(failures.Exit(0, name, member, lost, others))
-	}
+	all.Left = en.countExit
 	all.Count = func(owner string, restored bool) (func(), error) {
 		meter := en.Usage.Meter(owner)
 		if restored {

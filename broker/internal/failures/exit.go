@@ -2,7 +2,7 @@ package failures
 
 import "github.com/tidewire/tidewire/internal/diagnose"
 
-// Exit describes a member that has left a consumer group, in which so many others stay. stream is 0 for a Kafka group.
+// Exit describes a member that has left a consumer group, in which so many others stay.
 func Exit(stream uint64, consumer, member string, lost bool, others int) diagnose.Failure {
 	reason := diagnose.LastMemberLeft
 	if lost {

@@ -25,13 +25,25 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 	cfg := nodeEnv.Config()
 	return telemetry.New(telemetry.Config{Version: nodeEnv.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
 		Streams: cfg.MetricStreams, Loops: loops,
-		State:  func() telemetry.State { return manager().Measure() },
-		Quotas: func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
-		WAL:    func() storage.WALStats { return manager().disk.WAL.Stats() },
+		State:    func() telemetry.State { return manager().Measure() },
+		Quotas:   func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
+		WAL:      func() storage.WALStats { return manager().disk.WAL.Stats() },
+		Failures: func() map[telemetry.Failure]uint64 { return manager().measureFailures() },
 		PartitionLags: func() []telemetry.PartitionLag {
 			return *cmp.Or(manager().consumers.PartitionLags.Load(), new([]telemetry.PartitionLag))
 		},
 	})
+}
+
+func (mg *Manager) measureFailures() map[telemetry.Failure]uint64 {
+	all := map[telemetry.Failure]uint64{
+		{Kind: "restarted", Reason: "crash"}:    mg.disk.Restarts.Crashes,
+		{Kind: "restarted", Reason: "shutdown"}: mg.disk.Restarts.Shutdowns,
+	}
+	for labels, total := range mg.Failures.Totals() {
+		all[telemetry.Failure(labels)] = total
+	}
+	return all
 }
 
 // webConfig is what the node serves over HTTP.
