@@ -293,25 +293,24 @@ var troubles = []trouble{
 				w.consume("billing", "orders.>", func(client.Record) error { return nil })
 			}
 		}},
-	{name: "retention by number comes near", quick: true, finds: []string{"consumer-absent consumer rollup", "consumer-losing consumer rollup"}, says: []string{"--max-records N"},
+	{name: "retention by number comes near", quick: true, finds: []string{"consumer-absent consumer rollup", "consumer-losing consumer rollup"}, says: []string{"--max-records 2000"},
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.absentConsumer("--max-records", "1000")
 			w.publish("events.x", 900, 10)
 			return func(found diagnose.Findings) {
-				w.follow(found, "edit", "100000")
+				w.follow(found, "edit", "")
 				if left := w.why(0); slices.ContainsFunc(left, func(f diagnose.Finding) bool { return f.Kind == "consumer-losing" }) {
 					w.t.Errorf("with a higher limit: %v", left)
 				}
-				w.follow(found, "rm", "", "--yes")
 				w.run("stream", "rm", "events", "--yes")
 			}
 		}},
-	{name: "retention by size has deleted records", finds: []string{"consumer-absent consumer rollup", "consumer-lost consumer rollup"}, says: []string{"has lost", "--max-bytes SIZE"},
+	{name: "retention by size has deleted records", finds: []string{"consumer-absent consumer rollup", "consumer-lost consumer rollup"}, says: []string{"has lost", "stream edit events --max-bytes"},
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.absentConsumer("--max-bytes", "2MiB")
 			w.publish("events.x", 8000, 1000)
 			return func(found diagnose.Findings) {
-				w.follow(found, "edit", "100MiB")
+				w.follow(found, "edit", "")
 				w.consume("rollup", "events.>", func(client.Record) error { return nil })
 			}
 		}},

@@ -36,7 +36,7 @@ func find(r diagnose.Report, kind, about string) *diagnose.Finding {
 	return nil
 }
 
-// A node has a consumer without a program and a stream without subscribers. The commands that why suggests end both troubles.
+// A node has a consumer without a program and a stream without subscribers.
 func TestWhyReaders(t *testing.T) {
 	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
@@ -62,19 +62,16 @@ func TestWhyReaders(t *testing.T) {
 		t.Errorf("top without a terminal:\n%s", got)
 	}
 
-	for _, x := range [][2]string{{"consumer-absent", "consumer billing"}, {"stream-unread", "stream clicks"}} {
-		f := find(c.why(), x[0], x[1])
-		if f == nil {
-			t.Fatalf("why does not find %v", x)
-		}
-		args := strings.Fields(strings.ReplaceAll(f.Do[len(f.Do)-1].Command, "'", ""))[1:]
-		if args[0] == "consumer" {
-			args = append(args, "--yes")
-		}
-		c.ok(args...)
-		if find(c.why(), x[0], x[1]) != nil {
-			t.Errorf("after tidewire %v, why still finds %v", args, x)
-		}
+	if text := find(c.why(), "consumer-absent", "consumer billing").Text(); strings.Contains(text, "consumer rm") {
+		t.Errorf("a member has just left, but why says: %s", text)
+	}
+	f := find(c.why(), "stream-unread", "stream clicks")
+	if f == nil {
+		t.Fatal("why does not find the unread stream")
+	}
+	c.ok(strings.Fields(strings.ReplaceAll(f.Do[0].Command, "'", ""))[1:]...)
+	if find(c.why(), f.Kind, f.About) != nil {
+		t.Errorf("the finding stays after %s", f.Do[0].Command)
 	}
 }
 

@@ -2,11 +2,13 @@ package consume
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -45,6 +47,20 @@ func (g *group) countDead(subject string, d consumers.Dead) {
 // countExitLocked counts that the owner of the partition has left.
 func (g *group) countExitLocked(m *Member, lost bool) {
 	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, lost, len(g.members)))
+}
+
+// endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none. Any node may have counted some.
+func (cs *Consumers) endRedrive(ctx context.Context, r admin.Redrive) {
+	if r.Check {
+		return
+	}
+	r.Check, r.Reason, r.Subject = true, "", ""
+	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
+		return
+	}
+	request := consumersRequest{Name: r.Consumer, Settings: true, Redriven: &r}
+	for range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(cs.Catalog.State()), peer.AskConsumers, request) {
+	}
 }
 
 // forgetDeadLetters ends the finding about the dead letters of a queue.
