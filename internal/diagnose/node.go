@@ -75,7 +75,8 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	if n.GivenUp {
 		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was given up when the cluster was recovered.", n.Id, n.Address).unsettling().
 			because("Until it is replaced, its partitions get no new copies.").
-			do(fmt.Sprintf("Start a new node with an empty directory and --replace %d.", n.Id)).do("Or remove it:", "cluster", "remove", n.Id)
+			do(fmt.Sprintf("Start a new node with an empty directory and --replace %d.", n.Id)).
+			do("Or lower the replicas of any stream that needs all nodes, and remove it:", "cluster", "remove", n.Id)
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
@@ -98,7 +99,7 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	case n.Removing:
 		f.because("It is leaving the cluster, so its replicas are copied from other nodes.")
 	case n.Revoked:
-		f.do("Or remove it:", "cluster", "remove", n.Id)
+		f.do("Or lower the replicas of any stream that needs all nodes, and remove it:", "cluster", "remove", n.Id)
 	case n.Drained:
 		f.do("It is drained. When it runs again after the maintenance:", "cluster", "undrain", n.Id)
 	default:

@@ -27,6 +27,8 @@ type consumersRequest struct {
 
 	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
 	Settings bool `json:"settings,omitempty"`
+	// Redriven, with Settings, names a queue that has no dead letters left.
+	Redriven *admin.Redrive `json:"redriven,omitempty"`
 
 	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
 	Watched bool     `json:"watched,omitempty"`
@@ -87,6 +89,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			return []State{{OfDoor: new(len(Of(p).Notes()))}}, nil
 		}
 		return Of(p).States(""), nil
+	}
+	if r.Redriven != nil {
+		cs.forgetDeadLetters(r.Redriven)
 	}
 	if r.Settings {
 		return cs.settingsHere(r.Name), nil

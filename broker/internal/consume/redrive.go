@@ -37,6 +37,7 @@ const (
 type redriveAnswer struct {
 	admin.Redriven
 	Partitions []uint32 // with dead letters, that the node leads
+	More       bool     `json:",omitempty"` // the count was too small for its dead letters
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
 	Bits       wire.ErrorBits
@@ -71,10 +72,14 @@ func (cs *Consumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Re
 		case did.Error != "":
 			return out, &wire.Error{Code: did.Code, Bits: did.Bits, Message: did.Error}
 		case r.Count <= 0 && !r.Check:
+			if !did.More {
+				cs.endRedrive(ctx, r)
+			}
 			return out, nil
 		}
 	}
 	if len(led) == len(st.Partitions) {
+		cs.endRedrive(ctx, r)
 		return out, nil // nodes that did not answer lead none of them
 	}
 	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
@@ -90,7 +95,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 		}
 		out.Partitions = append(out.Partitions, p.Number)
 		left.Count = r.Count - out.Published
-		if err := Of(p).redrive(ctx, &left, &out.Redriven); err != nil {
+		if err := Of(p).redrive(ctx, &left, &out); err != nil {
 			out.Error, out.Code = err.Error(), wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
 				out.Code, out.Bits = we.Code, we.Bits
@@ -104,14 +109,11 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 			return out
 		}
 	}
-	if !r.Check && r.Reason == "" && r.Subject == "" && out.Published < r.Count {
-		cs.forgetDeadLetters(r)
-	}
 	return out
 }
 
 // redrive publishes dead letters of this partition, and adds what it did to out.
-func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Redriven) error {
+func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *redriveAnswer) error {
 	if !a.redriving.TryLock() {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
@@ -154,6 +156,7 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Re
 			case r.Check:
 				out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
 			case published == r.Count:
+				out.More = true
 				return notes.upTo(l.offset)
 			default:
 				if err := a.publishAgain(ctx, &l); err != nil {

@@ -55,6 +55,11 @@ func (t *Tab) set(limits auth.Amounts, holders []string, nodes int) {
 	if old := t.terms.Swap(&Terms{limits, holders}); old != nil {
 		before = old.Limits
 	}
+	for l := range limits {
+		if limits[l] > before[l] {
+			t.hitAt[l] = time.Time{} // no client has reached the new limit
+		}
+	}
 	for l := range rates {
 		if limits[l] != before[l] {
 			share := float64(limits[l]) / float64(max(nodes, 1))
