@@ -118,6 +118,8 @@ groups:
             kind!~"no-quorum|streams-stopped|streams-electing|node-down|node-cut-off|node-behind|clock-distrusted|clocks-differ|certificate-expires",
             kind!~"disk-full|disk-filling|disk-hangs|disk-slow|records-damaged",
             kind!~"stream-slow|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
+            kind!~"client-refused|clients-lost|topic-missing|memory-exhausted|node-restarting|node-flapping|consumer-dead-letters|consumer-failing|consumer-rebalancing",
+            kind!~"consumer-dropping",
           }
       - alert: TidewireProblem
         expr: cluster:tidewire_findings:other{level="problem"}
@@ -127,15 +129,12 @@ groups:
           summary: "{{ $labels.job }} has the problem {{ $labels.kind }} ({{ $labels.about }})"
           description: "`tidewire why` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireproblem
-      - record: cluster:tidewire_findings:failures
-        expr: |-
-          cluster:tidewire_findings:other{
-            level="warning",
-            kind=~"client-refused|clients-lost|topic-missing|memory-exhausted|node-(restarting|flapping)|consumer-(dropping|dead-letters|failing|rebalancing)",
-          }
       # The range bridges the times in which a node that keeps crashing is down.
       - alert: TidewireRepeatedFailures
-        expr: max_over_time(cluster:tidewire_findings:failures[3m])
+        expr: |-
+          max_over_time(cluster:tidewire_findings:max{
+            kind=~"client-refused|clients-lost|topic-missing|memory-exhausted|node-restarting|node-flapping|consumer-dead-letters|consumer-failing|consumer-rebalancing",
+          }[3m])
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -143,7 +142,7 @@ groups:
           description: "`tidewire why` has the counts and the last error, and says what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirerepeatedfailures
       - alert: TidewireWarning
-        expr: cluster:tidewire_findings:other{level="warning"} unless cluster:tidewire_findings:failures
+        expr: cluster:tidewire_findings:other{level="warning"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -296,3 +295,11 @@ groups:
           summary: "{{ $labels.about }} of {{ $labels.job }} does not get on with its records"
           description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerstalled
+      - alert: TidewireJobsDropped
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-dropping"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.about }} of {{ $labels.job }} drops jobs that have failed"
+          description: "`tidewire why {{ $labels.about }}` has the last error, and says how to redeliver them."
+          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirejobsdropped

@@ -35,6 +35,7 @@ tests:
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="store-fails", about="cluster"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="consumer-failing", about="consumer g"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="node-restarting", about="node 5"}', values: '1x115 stale 1x3'}
+      - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="consumer-dropping", about="consumer h"}', values: '1x120'}
       - {series: 'tidewire_node_info{job="tidewire", instance="a", node="1"}', values: '1x120'}
       - {series: 'tidewire_node_info{job="tidewire", instance="b", node="2"}', values: '1x120'}
       - {series: 'tidewire_node_info{job="tidewire", instance="c", node="3"}', values: '1x120'}
@@ -76,6 +77,7 @@ tests:
           - {labels: '{alertname="TidewireConsumerStalled", severity="warning", about="consumer f"}', value: 1}
           - {labels: '{alertname="TidewireRepeatedFailures", severity="warning", about="consumer g"}', value: 1}
           - {labels: '{alertname="TidewireRepeatedFailures", severity="warning", about="node 5"}', value: 1}
+          - {labels: '{alertname="TidewireJobsDropped", severity="critical", about="consumer h"}', value: 1}
           - {labels: '{alertname="TidewireProblem", severity="critical", about="node 1"}', value: 1}
           - {labels: '{alertname="TidewireWarning", severity="warning", about="cluster"}', value: 1}
 

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -108,4 +109,28 @@ func TestWhyAnswersWhileVotesHang(t *testing.T) {
 	r.machines[2].kill()
 	<-time.After(stall)
 	r.checkCause("hungdisk")
+}
+
+// A drain cannot fix a slow disk, but publishers stop waiting for it.
+func TestDrainAdviceWorks(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	m, c, acked := w.leader("a"), w.connect(), ledger{}
+	m.disk.SyncTime = 200 * time.Millisecond
+	offers := func() bool {
+		w.publishMore(c, "a", 5, acked)
+		return slices.ContainsFunc(must(w.why(m)), func(f diagnose.Finding) bool {
+			return strings.Contains(f.Text(), fmt.Sprint("tidewire cluster drain ", m.id))
+		})
+	}
+	w.until("the advice", offers)
+	w.ok(w.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewClusterServiceClient(c).DrainNode(ctx, &adminv1.DrainNodeRequest{Node: uint64(m.id)})
+		return err
+	}), "drain")
+	w.until("another leader", func() bool { return w.leader("a") != m && !offers() })
+	began := time.Now()
+	if w.publishMore(c, "a", 10, acked); time.Since(began) >= m.disk.SyncTime {
+		t.Errorf("ten publishes take %v", time.Since(began))
+	}
 }
