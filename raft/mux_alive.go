@@ -3,10 +3,12 @@ package raft
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -167,11 +169,14 @@ type roundTrips struct {
 	recent [8]time.Duration // only the goroutine that reads uses recent and count
 	count  int
 	least  atomic.Int64
+	mean   atomic.Int64 // a moving average, only for findings
 }
 
 func (r *roundTrips) add(d time.Duration) {
 	r.recent[r.count%len(r.recent)] = d
 	r.count++
+	mean := r.mean.Load()
+	r.mean.Store(mean + (int64(d)-mean)/int64(min(r.count, 32)))
 	sorted := r.recent
 	slices.Sort(sorted[:])
 	if r.count == 1 || d < r.shortest() {
@@ -183,3 +188,20 @@ func (r *roundTrips) add(d time.Duration) {
 
 // shortest returns 0 before the first measurement.
 func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
+
+func init() {
+	raftstate.RoundTrips = func(mux any, visit func(server string, least, mean time.Duration)) {
+		m := mux.(*Mux)
+		m.mu.Lock()
+		links := slices.Collect(maps.Values(m.links))
+		m.mu.Unlock()
+		for _, l := range links {
+			l.mu.Lock()
+			s := l.current
+			l.mu.Unlock()
+			if s != nil && s.trips.shortest() > 0 {
+				visit(string(l.to), s.trips.shortest(), time.Duration(s.trips.mean.Load()))
+			}
+		}
+	}
+}

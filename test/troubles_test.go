@@ -263,6 +263,17 @@ var troubles = []trouble{
 			w.network.Cut(1, 2)
 			return func(diagnose.Findings) { w.network.Heal() }
 		}},
+	{name: "a node keeps pausing", finds: []string{"cpu-slow node 3"}, says: []string{"CPU limit"},
+		plant: func(w *ward) func(diagnose.Findings) {
+			stop := w.program(func(ctx context.Context) {
+				for tick := time.Tick(300 * time.Millisecond); ctx.Err() == nil; <-tick {
+					w.Nodes[2].Signal(syscall.SIGSTOP)
+					<-tick
+					w.Nodes[2].Signal(syscall.SIGCONT)
+				}
+			})
+			return func(diagnose.Findings) { stop() }
+		}},
 	{name: "a disk is full", finds: []string{"disk-full node 3"}, says: []string{"remove other files"}, stopped: "2",
 		plant: func(w *ward) func(diagnose.Findings) {
 			remove := w.fill(2)
@@ -358,6 +369,26 @@ func wordsOf(found diagnose.Findings, wanted []string) (text string) {
 		}
 	}
 	return text
+}
+
+// A reserve that is larger than the disk ends with the reload that the finding offers.
+func TestReloadAdviceWorks(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "node.yaml")
+	configure := func(reserve string) {
+		if err := os.WriteFile(file, []byte("storage: {min-free: "+reserve+"}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	configure("1000TiB")
+	s := harness.NewServer(t, harness.Config{Flags: []string{"--config", file}})
+	run := func(args ...string) string {
+		return harness.Command{Args: slices.Concat([]string{harness.Binary(t, harness.Plain)}, args, []string{"--server", s.Address()})}.Run(t)
+	}
+	until(t, "the advice", func() bool { return strings.Contains(run("why"), "tidewire config reload --server "+s.Address()) })
+	configure("1MiB")
+	run("config", "reload")
+	until(t, "the finding ends", func() bool { return !strings.Contains(run("why", "--json"), "disk-full") })
 }
 
 // TestTroubles plants troubles in real nodes. tidewire why must name their causes and nothing else, and the console must use the same words.

@@ -19,6 +19,7 @@ import (
 )
 
 // diskRemedies are offered only for a slow or full disk, which a node in this process cannot have.
+// TestDrainAdviceWorks, TestReloadAdviceWorks and TestSizeAdviceWorks in other packages carry them out.
 var diskRemedies = []string{"cluster drain", "config reload --server", "stream edit --tier-bytes"}
 
 var remedies = []remedy{

@@ -21,6 +21,7 @@ const (
 
 	abandonedAfter = time.Hour // a consumer without members may be left over when its lag is so old
 
+	keepingUp    = 0.9 // of the rate at which records arrive
 	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
 )
 
@@ -137,6 +138,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
+	case s.Lag(c)-idle >= patience/3 && c.Speed < keepingUp*s.arriving(c): // a consumer that only commits seldom is as idle as it is behind
+		s.explainBehind(found, c).after(burstPatience)
 	}
 }
 
@@ -255,43 +258,13 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	default:
 		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
+	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
+	if len(stuck) > 1 {
+		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
+	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil {
 		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
-	}
-}
-
-// explainBehind adds a consumer that works, but has old records left.
-func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) {
-	arriving := 0.0
-	for _, st := range s.streamsOf(c) {
-		arriving += st.Activity.PublishedRecords
-	}
-	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s is %s behind.", c.Name, prose.Roughly(s.Lag(c))).
-		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
-	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
-		f.because("At these rates it catches up in %s.", prose.Roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
-	} else {
-		f.because("At these rates it does not catch up.")
-	}
-	var worst *adminv1.ConsumerPartition
-	for _, p := range c.PartitionStates {
-		if worst == nil || p.Lag.GetRecords() > worst.Lag.GetRecords() {
-			worst = p
-		}
-	}
-	shares := c.Queue == nil && len(c.Members) >= int(c.Partitions) // more members would get nothing
-	switch st := s.Named[worst.GetStream()]; {
-	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || shares):
-		f.because("%.0f%% of the records that wait in %s/%d have one key, or one subject and no key. They stay in order, so neither more members nor more partitions help.",
-			100*worst.Crowding, worst.Stream, worst.Partition).do("Make its program faster, or have the publishers use more keys.")
-	case shares && st != nil && worst.Crowding > 0:
-		f.do("Make its program faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
-			"stream", "edit", st.Name, "--partitions", 2*st.Partitions)
-	case shares:
-		f.do("Make its program faster. See where it is behind:", "consumer", "show", c.Name)
-	default:
-		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
 	}
 }
 

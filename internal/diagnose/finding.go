@@ -32,7 +32,8 @@ type Finding struct {
 	Nodes   []uint64 `json:"nodes,omitempty" doc:"the nodes, if the finding stands for one cause on several nodes"`
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
-	progress  uint64        // a change of it begins that time again
+	variant   string        // a change of it begins that time again
+	early     bool          // it is a note until then
 	unsettles bool          // cluster status --wait waits for its end
 	left      time.Duration // until a disk that fills is full
 	common    common        // see Findings.merged

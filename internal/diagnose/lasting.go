@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"fmt"
 	"time"
 )
 
@@ -19,7 +18,7 @@ const (
 // Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it after Watch has returned it.
 type Seen map[[2]string]time.Time
 
-func (f *Finding) key() [2]string { return [2]string{f.Kind, fmt.Sprint(f.About, " ", f.progress)} }
+func (f *Finding) key() [2]string { return [2]string{f.Kind, f.About + f.variant} }
 
 // after has a finding count only when it has lasted so long.
 func (f *Finding) after(patience time.Duration) *Finding {
@@ -47,6 +46,9 @@ func (s *Snapshot) lasting(all Findings, asked bool) (kept Findings) {
 	for _, f := range all {
 		switch since, known := s.Seen[f.key()]; {
 		case f.patience == 0 || known && s.Now.Sub(since) >= f.patience:
+			kept = append(kept, f)
+		case f.early:
+			f.Level = levelNote
 			kept = append(kept, f)
 		case asked:
 			f.Level = levelNote

@@ -55,6 +55,8 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
+	s.examineDelays(found, n)
+	s.examineReach(found, n)
 	s.examineSpeed(found, n)
 	s.examineSpace(found, n)
 	s.examineDeleting(found, n)
@@ -64,6 +66,9 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	if s.isolated() {
 		return // examineCatalog says it once
+	}
+	if s.examineStalls(found, n) {
+		return
 	}
 	if other := s.reacherOf(n); other != nil {
 		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d at %s does not answer node %d, but node %d reaches it.", n.Id, n.Address, s.Asked, other.Id).unsettling().

@@ -114,7 +114,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	}
 	var ids []uint64
 	for _, n := range nodes {
-		if most > 0 && len(peers[n.Id]) == most {
+		if most > 0 && len(peers[n.Id]) == most && n.Lateness < starvedLateness {
 			ids = append(ids, n.Id)
 		}
 	}
@@ -148,6 +148,9 @@ func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 	}
 	if slices.Sort(hosts); len(ids) > 0 {
 		ids = slices.Compact(ids)
+		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
+			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
+		})
 		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s have timed out, and have not come back.",
 			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
 			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").

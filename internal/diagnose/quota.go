@@ -3,6 +3,7 @@ package diagnose
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 // Reached is a limit of a quota that has slowed down or refused a client in the last minute.
@@ -13,8 +14,11 @@ type Reached struct {
 	Rate  bool   `json:"rate,omitempty"`
 }
 
-// examineQuotas finds the quotas that hold their clients back. That is what they are for, so it is a note.
-func (s *Snapshot) examineQuotas(found *Findings) {
+// quotaPatience is longer than one burst stays in Reached.
+const quotaPatience = time.Minute + WatchEvery + WatchEvery/2
+
+// examineQuotas finds the quotas that hold their clients back. That is what they are for, so a burst gets a note.
+func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 	var told []Reached
 	for _, n := range s.Nodes {
 		for _, r := range n.Reached {
@@ -26,9 +30,12 @@ func (s *Snapshot) examineQuotas(found *Findings) {
 			if r.Rate {
 				what = "The cluster has slowed %s down in the last minute: its quota %s is %d a second."
 			}
-			found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
+			f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
 				do("See what it uses:", "quota", "ls", r.Who).
 				do("If it needs more, raise the quota, for example to twice as much:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
+			if about.Kind == "" {
+				f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
+			}
 		}
 	}
 }

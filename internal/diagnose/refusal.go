@@ -89,6 +89,8 @@ func explainRefusal(found *Findings, level string, t *tally) {
 		f.do("Make the client read faster, or reduce its prefetch.")
 	case ReasonNoResponders:
 		f.do("Start the service that should reply, or correct the subject. If a stream should store it, compare the subjects:", "stream", "ls")
+	case wire.CodeOverloaded.String():
+		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").do("See the usual causes:", "explain", t.Reason)
 	case ReasonOther:
 		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", t.Protocol)
 	default:

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -79,6 +80,6 @@ func (s *Snapshot) examineCopying(found *Findings) {
 	if slices.Sort(nodes); len(nodes) > 0 {
 		found.add(levelWarning, "moves-stuck", "cluster", "The new replicas on %s have copied nothing for %s or more.",
 			namesOfNodes(slices.Compact(nodes)), prose.Duration(copyPatience)).after(copyPatience).
-			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:", "cluster", "status").progress = progress
+			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:", "cluster", "status").variant = fmt.Sprint(progress)
 	}
 }

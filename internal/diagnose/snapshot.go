@@ -74,6 +74,9 @@ type NodeFacts struct {
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
 
+	Lateness   time.Duration        // of its timers, on average in the last minute
+	RoundTrips map[uint64]RoundTrip // by the other node
+
 	CatalogUnheard []uint64 // Replica.Unheard of its replica of the catalog
 
 	DiskSpare uint64           // bytes of spare segments, which it can free at once
@@ -140,9 +143,10 @@ type Group struct {
 	ID       uint64 // of the Raft group
 	Leader   uint64 // the node that says that it leads; 0: none
 	Replicas []Replica
-	High     uint64 // the high watermark
-	Earlier  uint64 // the high watermark of some seconds ago
-	Bytes    uint64 // size of its records, also of those in the object store
+	High     uint64  // the high watermark
+	Earlier  uint64  // the high watermark of some seconds ago
+	Records  float64 // published in a second
+	Bytes    uint64  // size of its records, also of those in the object store
 
 	Losses     []Loss
 	Skipped    []Loss // the offsets that recoveries have skipped, including dismissed losses

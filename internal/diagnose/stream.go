@@ -97,7 +97,8 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 	}
 	if !asked && slices.ContainsFunc(*found, func(f Finding) bool {
 		return f.Kind == "disk-slow" && cause != nil && f.About == cause.About() ||
-			f.Kind == "node-overloaded" && slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.About() == f.About })
+			slices.Contains([]string{"node-overloaded", "cpu-slow", "network-slow"}, f.Kind) &&
+				slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.About() == f.About })
 	}) {
 		return
 	}
@@ -111,6 +112,9 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 	}
 	if st.Replicas > 1 {
 		f.because("Each ack also waits for one network round trip between the nodes.")
+		if best, _, _ := s.roundTrips(s.Asked); best.Mean > 0 {
+			f.because("That takes %s from node %d.", prose.Span(best.Mean), s.Asked)
+		}
 	}
 	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.Activity.PublishedBytes))).
 		do("See how the load is spread:", "top", "nodes")

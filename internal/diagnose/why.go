@@ -43,7 +43,7 @@ func (s *Snapshot) examine(t Target) *Report {
 		s.whyCluster(r)
 	}
 	s.examineShared(found)
-	s.examineQuotas(found)
+	s.examineQuotas(found, t)
 	s.examineBackground(found)
 	s.examineCredentials(found, t)
 	s.examineRefusals(found, t)

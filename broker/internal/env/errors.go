@@ -30,8 +30,8 @@ func (env *Env) WireError(err error) *wire.Error {
 		if sys.OutOfFiles(err) {
 			env.Log.Error("out of file descriptors: raise the process's limit of open files", zap.Error(err))
 		}
-		if full, is := errors.AsType[*memory.FullError](err); is { // only here: a client that waits for room has not failed
-			env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: full.Budget}, Words: full.Purpose})
+		if full, is := errors.AsType[*memory.FullError](err); is {
+			env.CountExhausted(full)
 		}
 		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != env.Self {
 			we.Leader = env.AddressOf(elsewhere.Leader)
@@ -43,6 +43,11 @@ func (env *Env) WireError(err error) *wire.Error {
 	}
 	env.Log.Error("internal error answered to a client", zap.Error(err)) // the log has all of it; the client learns no more
 	return &wire.Error{Code: wire.CodeInternal, Message: "the node failed; its log says more"}
+}
+
+// CountExhausted counts a refusal for lack of memory. A client that only waits for room has not failed.
+func (env *Env) CountExhausted(full *memory.FullError) {
+	env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: full.Budget}, Words: full.Purpose})
 }
 
 // CodeOf is the code of an error, for metrics.

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -58,6 +59,12 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
 		s.Failures, s.Restarts = mg.Failures.Recent(), mg.disk.Restarts.Recent()
+		s.Lateness, s.RoundTrips = time.Duration(mg.lateness.Load()), make(map[uint64]diagnose.RoundTrip)
+		if mg.Clustered {
+			raftstate.RoundTrips(mg.peers.Mux, func(server string, least, mean time.Duration) {
+				s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}
+			})
+		}
 		s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
 		if mg.Certs != nil {
 			s.Credentials = mg.guard.InUse()

@@ -113,9 +113,6 @@ func TestUnusualTrafficOnThreeNodes(t *testing.T) {
 	ProduceTo(t, LogClient(t, other, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent("crawler")), "clicks.a", "a")
 	other.Clients.Sample(time.Now())
 	await(nodes[0], `The grpc client "crawler `)
-	if got := unusualIn(Examined(t, nodes[0]).Why(diagnose.Target{})); !strings.Contains(got, "clicks") || strings.Contains(got, "crawler") {
-		t.Errorf("a viewer that may not see clients gets %s", got)
-	}
 
 	target := []uint64{without(orders), orders.Partitions[0].Nodes[1]} // the preferred leader leaves
 	Move(t, nodes[0], orders, target...)

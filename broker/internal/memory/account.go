@@ -132,7 +132,7 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	case a.peer:
 		err = b.takeUpTo(bytes, 2*b.limit)
 	case a.exceedsShareLocked(bytes, n):
-		err = &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
+		err = b.Full()
 	case a.held+bytes <= b.limit/64, n == shared:
 		err = b.Take(bytes)
 	default:

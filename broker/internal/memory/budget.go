@@ -93,12 +93,17 @@ func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
 		if b.limit-b.Free()+bytes > most {
-			return &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
+			return b.Full()
 		}
 		if b.used.CompareAndSwap(used, used+bytes) {
 			return nil
 		}
 	}
+}
+
+// Full returns the error for a holder that finds no room.
+func (b *Budget) Full() *FullError {
+	return &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
 }
 
 // FullError says that there is no room.

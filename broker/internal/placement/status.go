@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -52,8 +53,10 @@ type NodeStatus struct {
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 
 	// These come with Activity.
-	Traffic    map[string]diagnose.Traffic `json:"traffic,omitempty"`
-	Publishers []diagnose.Publisher        `json:"publishers,omitempty"`
+	Lateness   time.Duration                 `json:"lateness,omitempty"`
+	RoundTrips map[uint64]diagnose.RoundTrip `json:"round_trips,omitempty"`
+	Traffic    map[string]diagnose.Traffic   `json:"traffic,omitempty"`
+	Publishers []diagnose.Publisher          `json:"publishers,omitempty"`
 }
 
 // StatusRequest asks a node for its status.

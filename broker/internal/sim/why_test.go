@@ -27,8 +27,8 @@ var causes = map[string]string{
 	"isolate":    `(node-down|no-quorum) .*is cut off`,
 	"oneway":     `(node-cut-off|node-down|no-quorum) .*is cut`,
 	"firewall":   `clients-lost`,
-	"narrownode": `(node-behind|node-cut-off|node-flapping|stream-slow) .*network`,
-	"farnode":    `stream-slow .*round trip`,
+	"narrownode": `(node-behind|node-cut-off|node-flapping|network-slow|stream-slow) .*network`,
+	"farnode":    `(network|stream)-slow .*round trip`,
 	"slowdisk":   `disk-slow`,
 	"fewiops":    `disk-slow`,
 	"hungdisk":   `disk-hangs`,
@@ -132,5 +132,14 @@ func TestDrainAdviceWorks(t *testing.T) {
 	began := time.Now()
 	if w.publishMore(c, "a", 10, acked); time.Since(began) >= m.disk.SyncTime {
 		t.Errorf("ten publishes take %v", time.Since(began))
+	}
+}
+
+func TestWhyNamesSlowNetwork(t *testing.T) {
+	w := newCluster(t, 3)
+	faults["farnode"](nil, w.machines[2])
+	<-time.After(stall)
+	if found := must(w.why(w.machines[0])); len(found) != 1 || found[0].Kind != "network-slow" || found[0].About != "node 3" {
+		t.Errorf("why finds %+v", found)
 	}
 }

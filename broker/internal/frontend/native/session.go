@@ -455,6 +455,7 @@ func (s *session) converse(corr uint32, c conversation) error {
 			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations), s.server.Config().MaxConversations)}
 	}
 	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && !s.memory.HasRoom() {
+		s.server.CountExhausted(state.Full())
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(state.Limit()),
 			Message: "this node has as many conversations open as its memory allows: end some, or try again later"}
 	}
