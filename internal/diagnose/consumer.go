@@ -138,7 +138,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
-	case s.Lag(c)-idle >= patience/3 && c.Speed < keepingUp*s.arriving(c): // a consumer that only commits seldom is as idle as it is behind
+	case s.Lag(c)-idle >= patience, s.Lag(c)-idle >= patience/3 && c.Speed < keepingUp*s.arriving(c):
+		// A consumer that only commits seldom is as idle as it is behind.
 		s.explainBehind(found, c).after(burstPatience)
 	}
 }
@@ -244,6 +245,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	p := c.MostIdle
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
+		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.avoided(st, n) > 0 {
+			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
+			return
+		}
+	}
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
 	case failures.exitsWithin(p.Idle.AsDuration()):

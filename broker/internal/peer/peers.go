@@ -185,8 +185,10 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 func (ps *Peers) linked(l raft.Link) {
 	ps.detector.linked(l)
 	ps.gossip.linked(l)
-	if !l.Up {
+	if !l.Up && !l.Refused && !l.Heard.IsZero() { // the other changes are failed attempts to connect
 		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
+	}
+	if !l.Up {
 		ps.OnLost(ps.AddressOfServer(l.To))
 	}
 }
