@@ -13,7 +13,7 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 	own := func(user string) bool { return v.clients || v.user != "" && v.user == user }
 	for _, n := range l.Nodes {
 		if !v.clients {
-			n.Publishers = nil
+			n.Publishers, n.Load.Held = nil, 0
 		}
 		n.Credentials = slices.DeleteFunc(n.Credentials, func(c diagnose.Credential) bool { return !own(c.User) })
 		n.Reached = slices.DeleteFunc(n.Reached, func(r diagnose.Reached) bool {

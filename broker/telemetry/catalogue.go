@@ -141,7 +141,8 @@ var (
 		"refused: a request or connection, by protocol and reason. redelivered, dead_lettered, dropped: a record of a queue. "+
 		"rebalanced: a member has left a consumer group; a native member counts once for each of its partitions. "+
 		"exhausted: a memory budget had no room. background: an attempt of a task. link_lost, client_lost: a connection to a node has "+
-		"broken, or one to a client has timed out. restarted: by crash or shutdown, over the life of the data directory. "+
+		"broken, or one to a client has timed out. peer_failed: another node has exited with an error. "+
+		"restarted: by crash or shutdown, over the life of the data directory. "+
 		"300 series can have a consumer's name, each until an hour after its last failure. (other) sums the rest.",
 		"kind", "reason", "protocol", "consumer")
 

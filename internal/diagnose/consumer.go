@@ -158,9 +158,12 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 
 // adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the cluster does.
 func (s *Snapshot) adviseSkip(f *Finding, text string, args ...any) {
-	if !s.outage() {
+	switch {
+	case slices.ContainsFunc(s.Nodes, s.lossy):
+		f.do("Give up no records yet: the network loses packets, which may be the cause.")
+	case !s.outage():
 		f.do(text, args...)
-	} else {
+	default:
 		f.do("Give up no records yet: a stream of the cluster takes no publishes, which may be the cause.")
 	}
 }
@@ -253,6 +256,10 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	}
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
+	case failures.replaced.continues():
+		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
+			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
+		return
 	case failures.exitsWithin(p.Idle.AsDuration()):
 		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
 			offset, failures.exits.lastExit())

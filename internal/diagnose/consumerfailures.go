@@ -29,6 +29,7 @@ type consumerFailures struct {
 	exits      tally // of members, for any reason
 	rebalances tally // without the last member that leaves in order, as that of a periodic job does
 	lost       tally
+	replaced   tally
 }
 
 // failing returns the failures of the consumers, by name.
@@ -66,6 +67,8 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 		}
 		if f.Reason == MemberLost {
 			c.lost.add(f, node)
+		} else if f.Reason == MemberReplaced {
+			c.replaced.add(f, node)
 		}
 	}
 }
@@ -163,8 +166,13 @@ func explainRebalances(found *Findings, t *tally) *Finding {
 		do("Look in the logs of its members for crashes, and for pauses longer than the session timeout or poll interval.")
 }
 
+const sharedID = "Unless it has restarted, several members share that name or group.instance.id, and fence each other: give each its own."
+
 // lastExit says in a sentence how the last member has left a group.
 func (t *tally) lastExit() string {
+	if t.Reason == MemberReplaced {
+		return "Member " + t.Words + " was replaced " + prose.Roughly(t.Ago) + " ago. " + sharedID
+	}
 	how := " left "
 	if t.Reason == MemberLost {
 		how = " lost its connection or session "

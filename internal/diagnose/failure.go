@@ -20,12 +20,14 @@ const (
 	Exhausted    = "exhausted"     // a memory budget, which the reason names
 	Background   = "background"    // an attempt of the task that the reason names
 	ClientLost   = "client_lost"   // a connection has timed out; Cause.Client is the host
+	PeerFailed   = "peer_failed"   // another node exits with the error that the reason names
 	LinkLost     = "link_lost"     // the connection to another node
 )
 
 // The reasons of a rebalance.
 const (
-	MemberLost     = "member_lost" // its connection or its session has ended
+	MemberLost     = "member_lost"     // its connection or its session has ended
+	MemberReplaced = "member_replaced" // another one has joined with its name or instance id
 	MemberLeft     = "member_left"
 	LastMemberLeft = "last_member_left"
 )

@@ -24,14 +24,14 @@ type RoundTrip struct {
 // examineDelays finds a node that lacks CPU time, or else one whose network is slow to all other nodes.
 func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	var f *Finding
-	best, others, lateness := s.roundTrips(n.Id)
+	best, others, _ := s.roundTrips(n.Id)
 	switch {
 	case n.Lateness >= starvedLateness:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "Node %d does not get enough CPU time.", n.Id).
 			shares(n, "", "The processes of %s do not get enough CPU time.").
 			because("Its timers fire %s late on average, and each request waits likewise.", prose.Span(n.Lateness)).
 			do("Check its CPU limit, other processes on its machine, swapping, and pauses of its virtual machine.")
-	case best.Mean >= 2*best.Least+muchJitter+4*lateness:
+	case s.lossy(n):
 		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d loses packets or is congested.", n.Id).
 			shares(n, "", "The network between %s loses packets or is congested.").
 			because("A round trip to another node takes %s on average, and %s at best.", prose.Span(best.Mean), prose.Span(best.Least)).
@@ -46,6 +46,12 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	if f.after(burstPatience); others > 0 && best.Mean >= 4*others && !n.Drained {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
+}
+
+// lossy reports whether the pings of a node vary by more than busy CPUs explain.
+func (s *Snapshot) lossy(n *Node) bool {
+	best, _, lateness := s.roundTrips(n.Id)
+	return best.Mean >= 2*best.Least+muchJitter+4*lateness
 }
 
 // roundTrips returns the fastest round trip of a node, the fastest mean between the others, and the highest lateness.

@@ -55,6 +55,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
+	examineResources(found, n)
 	s.examineDelays(found, n)
 	s.examineReach(found, n)
 	s.examineSpeed(found, n)
@@ -88,7 +89,12 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
-	switch {
+	switch failed := s.lastWords(n); {
+	case failed != nil && n.HeardTime != nil && failed.Ago < s.Now.Sub(n.HeardTime.AsTime())+FailureStep: // it has not run since
+		f.because("It does not run: it has exited with %s, %s.", failed.Reason, failed.Words).
+			do("Fix that, and start it again. Its log has the details:", "explain", failed.Reason)
+	case n.DialError != "" && !n.Revoked:
+		f.because("Node %d cannot connect to it: %s.", s.Asked, n.DialError).do("Correct its DNS name, certificate or cluster secret.")
 	case n.Revoked:
 		f.because("Its certificate is revoked, so the other nodes refuse it.").
 			do("Give it a certificate with a new key, from `tidewire cert node`, and start it.")

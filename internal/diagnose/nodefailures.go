@@ -79,11 +79,24 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 			n := s.Node(id)
 			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.", id, prose.Plural(len(n.Restarts), "restart"),
 				prose.Roughly(n.Restarts[len(n.Restarts)-1].Ago), len(n.crashes()), prose.Roughly(n.Restarts[0].Ago))
+			if failed := s.lastWords(n); failed != nil {
+				f.because("It exited %s ago with %s, %s.", prose.Roughly(failed.Ago), failed.Reason, failed.Words)
+			}
 		}
 		f.do("Read the node log before each start. If it gives no reason, look for the OOM killer in dmesg, and for a failing liveness probe.")
 	}
 	report(levelWarning, "node-restarting", "The process of %s keeps restarting.", looping)
 	report(levelNote, "node-crashed", "The process of %s has crashed or was killed in the last hour.", crashed)
+}
+
+// lastWords returns the last error with which a node has exited, or nil.
+func (s *Snapshot) lastWords(n *Node) *tally {
+	for _, t := range tallies(s.Nodes, PeerFailed, func(c Cause) Cause { return c }) {
+		if t.Peer == n.Id {
+			return t
+		}
+	}
+	return nil
 }
 
 // examineFlapping finds nodes that run all the time, and keep losing their connections. It blames those with most such peers.

@@ -56,7 +56,10 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	switch t.Reason {
 	case wire.CodeOverloaded.String():
 		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
-			s.lasting(found, false).has("node-overloaded", "disk-slow")
+			s.lasting(found, false).has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") ||
+			t.Protocol == "" && found.has("connections-high")
+	case ReasonOther:
+		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return strings.Contains(f.Why, sharedID) })
 	case wire.CodeAuth.String():
 		return slices.ContainsFunc(s.expiring(), func(c Credential) bool { return c.Token != "" && strings.Contains(t.Words, c.Token) })
 	}

@@ -47,9 +47,10 @@ type Node struct {
 
 // NodeFacts is what the judge needs of a node besides what the admin API shows. Of an older version, some are not known and so zero.
 type NodeFacts struct {
-	Port    Port // of a node that does not answer
-	GivenUp bool // by a recovery; no new node has replaced it yet
-	Revoked bool // the last certificate that it has told the cluster
+	Port      Port   // of a node that does not answer
+	DialError string // why it cannot connect, if the network is not the cause
+	GivenUp   bool   // by a recovery; no new node has replaced it yet
+	Revoked   bool   // the last certificate that it has told the cluster
 
 	Joined time.Time // when it joined the cluster
 
@@ -74,6 +75,8 @@ type NodeFacts struct {
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
 
+	Load       ConnectionLoad
+	NoInodes   bool
 	Lateness   time.Duration        // of its timers, on average in the last minute
 	RoundTrips map[uint64]RoundTrip // by the other node
 

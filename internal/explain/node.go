@@ -116,7 +116,7 @@ var nodeEntries = []Entry{
 	{DiskFull, "the disk is full",
 		"Another program filled the disk before the node could refuse publishes, or the node is configured to keep no space free. " +
 			"No acknowledged record is lost.",
-		"Free space on the file system of the data directory (df), then start the node again. " +
+		"Free space or inodes on the file system of the data directory (df, df -i), then start the node again. " +
 			"While the node is stopped, you can delete the files in pool/ and the file reserve, which hold no data. " +
 			"Delete nothing else in the data directory."},
 	{ReadOnlyDisk, "the file system became read-only",

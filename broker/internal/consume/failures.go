@@ -46,7 +46,11 @@ func (g *group) countDead(subject string, d consumers.Dead) {
 
 // countExitLocked counts that the owner of the partition has left.
 func (g *group) countExitLocked(m *Member, lost bool) {
-	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, lost, len(g.members)))
+	reason := failures.ExitReason(lost, len(g.members))
+	if slices.ContainsFunc(g.members, func(other *Member) bool { return other.Name == m.Name }) {
+		reason = diagnose.MemberReplaced
+	}
+	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
 }
 
 // endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none. Any node may have counted some.

@@ -50,6 +50,8 @@ type Coordinator struct {
 	Changed func(name string)
 	// Left reports a member that has left, or is lost because it has timed out, and how many others stay.
 	Left func(name string, member *JoinRequest, lost bool, others int)
+	// Replaced reports a static member whose instance id another client has taken.
+	Replaced func(name string, member *JoinRequest)
 
 	groups map[string]*group   // by key
 	named  map[string][]*group // by name, the oldest first
@@ -60,10 +62,11 @@ type Coordinator struct {
 // New returns a coordinator without groups. unique returns the end of a member's id. Nobody must be able to guess it, and no coordinator may get it again.
 func New(budget *memory.Budget, unique func() string) *Coordinator {
 	return &Coordinator{
-		Count:   func(string, bool) (func(), error) { return func() {}, nil },
-		Changed: func(string) {},
-		Left:    func(string, *JoinRequest, bool, int) {},
-		groups:  make(map[string]*group), named: make(map[string][]*group),
+		Count:    func(string, bool) (func(), error) { return func() {}, nil },
+		Changed:  func(string) {},
+		Left:     func(string, *JoinRequest, bool, int) {},
+		Replaced: func(string, *JoinRequest) {},
+		groups:   make(map[string]*group), named: make(map[string][]*group),
 		memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique,
 	}
 }

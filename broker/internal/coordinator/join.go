@@ -88,6 +88,9 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 		answer(Joined{}, err)
 		return
 	}
+	if m.id != "" && m.id != id {
+		c.Replaced(nameOf(g.key), &m.request)
+	}
 	g.join(now, m, id, r, answer)
 }
 

@@ -19,6 +19,7 @@ import (
 // Disk is the data directory of a node, and what its logs share.
 type Disk struct {
 	*env.Env
+	NoInodes atomic.Bool
 	Restarts Restarts
 
 	Data          *Dir

@@ -260,6 +260,7 @@ func (dk *Disk) lookAtDisk() error {
 	if err != nil {
 		return err
 	}
+	dk.NoInodes.Store(sys.OutOfInodes(dk.Data.Dir))
 	floor := dk.Config().MinFree
 	switch {
 	case floor == 0:

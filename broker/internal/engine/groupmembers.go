@@ -193,8 +193,8 @@ func (t *tenure) continues(current *tenure, _ time.Time) error {
 
 // countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so it counts under
 // the first of its topics, which decides who sees it.
-func (en *Engine) countExit(name string, m *coordinator.JoinRequest, lost bool, others int) {
-	f := failures.Exit(0, name, m.ClientID+" at "+strings.TrimPrefix(m.Host, "/"), lost, others)
+func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason string) {
+	f := failures.Exit(0, name, cmp.Or(m.Instance, m.ClientID)+" at "+strings.TrimPrefix(m.Host, "/"), reason)
 	for _, topic := range m.Topics {
 		if st := en.Catalog.State().Stream(topic); st != nil {
 			f.Stream = st.ID

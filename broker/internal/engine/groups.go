@@ -13,6 +13,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -60,7 +62,10 @@ const tickEvery = 50 * time.Millisecond
 func (en *Engine) newCoordinator() *coordinator.Coordinator {
 	all := coordinator.New(&en.Memory.State, rand.Text)
 	all.Changed = func(name string) { en.groups.tenure.changed(name) }
-	all.Left = en.countExit
+	all.Left = func(name string, m *coordinator.JoinRequest, lost bool, others int) {
+		en.countExit(name, m, failures.ExitReason(lost, others))
+	}
+	all.Replaced = func(name string, m *coordinator.JoinRequest) { en.countExit(name, m, diagnose.MemberReplaced) }
 	all.Count = func(owner string, restored bool) (func(), error) {
 		meter := en.Usage.Meter(owner)
 		if restored {

@@ -59,6 +59,7 @@ type Env struct {
 	Stalled   atomic.Bool // a write hangs, and clients are sent to other nodes
 	failure   atomic.Pointer[error]
 	failureCh chan struct{}
+	OnFatal   func(error) // tells the other nodes; may be nil
 
 	// What the clients of all protocols take.
 	Clients     roster.Roster
@@ -107,8 +108,12 @@ func (env *Env) Err() error {
 
 func (env *Env) Fail(err error) {
 	if env.failure.CompareAndSwap(nil, &err) {
+		if env.OnFatal != nil {
+			env.OnFatal(err)
+		}
 		close(env.failureCh)
 	}
+	<-env.failureCh // the caller may end the process
 }
 
 // Fatal is called when the node can serve no more: a write has failed, the disk was lost or replaced, the catalog cannot be read, or

@@ -16,7 +16,7 @@ import (
 
 const (
 	steps = int64(diagnose.FailureWindow / diagnose.FailureStep)
-	// givenUpLife is how long a node remembers dropped and dead-lettered records, which somebody has to look after.
+	// givenUpLife is how long a node remembers dropped and dead-lettered records, and failed nodes.
 	givenUpLife = 24 * time.Hour
 
 	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
@@ -167,7 +167,7 @@ func (b *Book) copies() (all []diagnose.Failure) {
 				f.Counts[age] = count
 			}
 		}
-		if f.Counts != nil || (f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered) && f.Ago < givenUpLife {
+		if f.Counts != nil || (f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered || f.Kind == diagnose.PeerFailed) && f.Ago < givenUpLife {
 			all = append(all, f)
 		} else {
 			b.removeLocked(e)

@@ -58,20 +58,28 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s.Freeing = mg.placer.Freeing() // after the list of replicas
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
-		s.Failures, s.Restarts = mg.Failures.Recent(), mg.disk.Restarts.Recent()
-		s.Lateness, s.RoundTrips = time.Duration(mg.lateness.Load()), make(map[uint64]diagnose.RoundTrip)
-		if mg.Clustered {
-			raftstate.RoundTrips(mg.peers.Mux, func(server string, least, mean time.Duration) {
-				s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}
-			})
-		}
-		s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
-		if mg.Certs != nil {
-			s.Credentials = mg.guard.InUse()
-		}
-		s.Traffic, s.Publishers = mg.trafficFacts()
+		mg.addTroubles(&s)
 	}
 	return s
+}
+
+// addTroubles adds the parts of a status that only findings need.
+func (mg *Manager) addTroubles(s *placement.NodeStatus) {
+	s.Failures, s.Restarts, s.NoInodes = mg.Failures.Recent(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
+	s.Traffic, s.Publishers = mg.trafficFacts()
+	s.Lateness, s.RoundTrips = time.Duration(mg.lateness.Load()), make(map[uint64]diagnose.RoundTrip)
+	if mg.Clustered {
+		raftstate.RoundTrips(mg.peers.Mux, func(server string, least, mean time.Duration) {
+			s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}
+		})
+	}
+	s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
+	if s.Load.Open, s.Load.Limit = int(mg.Connections.Load()), mg.Config().MaxConnections; s.Load.High() {
+		s.Load.Holder, s.Load.Held = mg.Clients.MostConnected()
+	}
+	if mg.Certs != nil {
+		s.Credentials = mg.guard.InUse()
+	}
 }
 
 // adminCluster is the cluster as the admin API sees it (admin.Cluster).

@@ -38,6 +38,8 @@ type Peers struct {
 	stamps  stamps
 	hearing *hearing
 
+	dialErrors sync.Map // the result of the last dial, by raft.ServerID
+
 	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
@@ -102,6 +104,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
+	Handle(ps, askLastWords, ps.hearLastWords)
 	Handle(ps, askDiskLost, ps.answerDiskLost)
 	Handle(ps, AskClock, func(context.Context, Nothing) (int64, error) { return ps.Config().Clock().UnixMilli(), nil })
 	return ps
@@ -137,6 +140,7 @@ func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 		return nil, fmt.Errorf("the address of node %s is not known", to)
 	}
 	c, theirs, err := ps.Reach(ctx, address, forRaft)
+	ps.dialErrors.Store(to, err)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		ps.hearing.pass(ctx, to)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // Name returns the name that the client gives itself; "" for a nil client.
@@ -35,6 +36,19 @@ func (r *Roster) Hosts(most int) []netip.Addr {
 		}
 	}
 	return slices.Collect(maps.Keys(hosts))
+}
+
+// MostConnected returns the client with most connections, and how many. It ignores a number at the end of a name,
+// which libraries add for each instance.
+func (r *Roster) MostConnected() (holder diagnose.Sender, most int) {
+	counts := make(map[diagnose.Sender]int)
+	for _, c := range r.all() {
+		from := diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.door, Name: strings.TrimRight(c.name, "0123456789")}
+		if counts[from]++; counts[from] > most {
+			holder, most = from, counts[from]
+		}
+	}
+	return holder, most
 }
 
 // shortened returns a copy of the first bytes of a client's text, as UTF-8.

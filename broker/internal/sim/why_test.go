@@ -135,6 +135,14 @@ func TestDrainAdviceWorks(t *testing.T) {
 	}
 }
 
+func TestWhyNamesCauseOfExit(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	faults["eio"](nil, w.machines[2])
+	w.publishMore(w.connect(), "a", 3, ledger{})
+	w.until("the error", func() bool { return strings.Contains(fmt.Sprint(must(w.why(w.machines[0]))), "input/output error") })
+}
+
 func TestWhyNamesSlowNetwork(t *testing.T) {
 	w := newCluster(t, 3)
 	faults["farnode"](nil, w.machines[2])

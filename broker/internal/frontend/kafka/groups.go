@@ -2,10 +2,12 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -19,6 +21,9 @@ func (c *conn) groupCode(err error, again *kerr.Error) int16 {
 		return c.refuse(told.Code, told.Message)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {
+		if words, has := misconfigured[code]; has {
+			return c.refuse(code, words)
+		}
 		return code.Code
 	}
 	switch told := c.door.WireError(err); {
@@ -32,6 +37,14 @@ func (c *conn) groupCode(err error, again *kerr.Error) int16 {
 		return again.Code
 	}
 	return c.code(err)
+}
+
+// misconfigured explains the errors of the coordinator that a retry does not cure.
+var misconfigured = map[*kerr.Error]string{
+	kerr.FencedInstanceID:          "Another member has joined the group with the same group.instance.id. Give each member its own.",
+	kerr.InconsistentGroupProtocol: "The member shares no assignor with the rest of its group. Compare their partition.assignment.strategy.",
+	kerr.InvalidSessionTimeout:     fmt.Sprintf("The session timeout must be from %v to %v.", coordinator.MinSession, coordinator.MaxSession),
+	kerr.GroupMaxSizeReached:       fmt.Sprintf("A group has at most %d members.", coordinator.MaxMembers),
 }
 
 // memberCode is groupCode for the requests of members.
