@@ -31,7 +31,7 @@ var remedies = []remedy{
 	{kind: "consumer-behind", form: "stream edit --partitions", slow: true, plant: (*patient).slowGroup},
 	{kind: "consumer-stuck", form: "consumer seek --partition --stream", slow: true, plant: (*patient).crashingGroup},
 	{kind: "consumer-stuck", form: "consumer reject --partition --stream", slow: true, plant: (*patient).failingJob},
-	{kind: "consumer-dropping", form: "consumer seek", slow: true, atOnce: true, plant: rejectedJobs()},
+	{kind: "consumer-dropping", form: "consumer seek --stream", slow: true, atOnce: true, plant: rejectedJobs()},
 	{kind: "consumer-dead-letters", form: "consumer redrive", slow: true, atOnce: true, plant: rejectedJobs(client.DeadLetter("dead.orders"))},
 	{kind: "consumer-caught-up", form: "consumer seek", about: "billing", value: "first",
 		plant: after("stream create orders", "pub orders a", "sub orders --as billing --count 1")},

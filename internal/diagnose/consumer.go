@@ -260,6 +260,11 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
 			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
 		return
+	case failures.exitsWithin(p.Idle.AsDuration()) && failures.exits.Protocol == "kafka" && failures.lost.Total == 0:
+		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
+			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
+			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:", "consumer", "show", c.Name)
+		return
 	case failures.exitsWithin(p.Idle.AsDuration()):
 		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
 			offset, failures.exits.lastExit())

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -25,6 +26,7 @@ const Terminated = "TERM"
 // consumerFailures are the failures of one consumer.
 type consumerFailures struct {
 	redelivered, deadLettered, dropped tally
+	droppedSince                       map[uint64]int64 // the earliest Failure.Stored, by stream
 
 	exits      tally // of members, for any reason
 	rebalances tally // without the last member that leaves in order, as that of a periodic job does
@@ -45,7 +47,7 @@ func (s *Snapshot) failing() map[string]*consumerFailures {
 				continue
 			}
 			if s.byConsumer[f.Consumer] == nil {
-				s.byConsumer[f.Consumer] = new(consumerFailures)
+				s.byConsumer[f.Consumer] = &consumerFailures{droppedSince: make(map[uint64]int64)}
 			}
 			s.byConsumer[f.Consumer].add(f, n.Id)
 		}
@@ -60,7 +62,9 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	case DeadLettered:
 		c.deadLettered.add(f, node)
 	case Dropped:
-		c.dropped.add(f, node)
+		if c.dropped.add(f, node); f.Stored != 0 {
+			c.droppedSince[f.Stream] = min(f.Stored, cmp.Or(c.droppedSince[f.Stream], f.Stored))
+		}
 	case Rebalanced:
 		if c.exits.add(f, node); f.Reason != LastMemberLeft {
 			c.rebalances.add(f, node)
@@ -112,9 +116,11 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		} else if t.Ago < FailureWindow && (t.Words != Terminated || t.exceeds(manyGivenUp, c)) {
 			f.Level = levelWarning
 		}
-		if from, ok := s.rewind(c, t.Stored); ok {
-			f.do("Then redeliver those that the stream still has. This also repeats the acked records since that time:",
-				"consumer", "seek", c.Name, from.UTC().Format(time.RFC3339))
+		if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.Restarts) > 0 || !n.Reachable }) {
+			f.because("It may have dropped more: a node is down or has restarted in the last day, and its counts are missing.")
+		}
+		for _, st := range s.streamsOf(c) { // one by one, because another team may have a queue with this name
+			s.adviseRewind(f, c, st, failures.droppedSince[st.Id])
 		}
 	}
 	if t := &failures.deadLettered; t.Total > 0 {
@@ -130,19 +136,24 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 	}
 }
 
-// rewind returns a time to which a seek repeats a record that was stored at ms, and skips none of the backlog.
-func (s *Snapshot) rewind(c *adminv1.Consumer, ms int64) (to time.Time, ok bool) {
-	age := s.Now.Sub(time.UnixMilli(ms))
-	for _, p := range c.PartitionStates {
-		// The age of a backlog in object storage is only an estimate.
-		st := s.Named[p.Stream]
-		inexact := p.Lag.GetOldest() == nil || st == nil || st.Tiering != nil
-		if p.Delayed > 0 || p.Lag.GetRecords() > 0 && inexact {
-			return to, false
-		}
-		age = max(age, s.storedFor(p))
+// adviseRewind adds a seek that repeats a record of a stream that was stored at ms, and skips none of the backlog.
+func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms int64) {
+	if ms == 0 {
+		return
 	}
-	return s.Now.Add(-age), ms != 0 && c.UnknownPartitions == 0
+	age, safe := s.Now.Sub(time.UnixMilli(ms)), c.UnknownPartitions == 0
+	for _, p := range c.PartitionStates {
+		if p.Stream == st.Name {
+			exact := p.Lag.GetOldest() != nil && st.Tiering == nil // the age of a backlog in object storage is an estimate
+			age, safe = max(age, s.storedFor(p)), safe && p.Delayed == 0 && (p.Lag.GetRecords() == 0 || exact)
+		}
+	}
+	if !safe {
+		f.do("A seek could skip unacked records of stream " + st.Name + ". Ask again when the queue has no backlog and no delayed records there.")
+		return
+	}
+	f.do("Then redeliver those that the stream still has. This also repeats the acked records since that time:",
+		"consumer", "seek", c.Name, s.Now.Add(-age).UTC().Format(time.RFC3339), "--stream", st.Name)
 }
 
 // examineRetries finds a consumer that makes progress, but only with many redeliveries or rebalances.

@@ -87,7 +87,6 @@ func (t *tally) add(f *Failure, node uint64) {
 		t.Cause, t.Host, t.Words, t.Ago = f.Cause, f.Host, cmp.Or(f.Words, t.Words), f.Ago
 	}
 	t.Words, t.Total = cmp.Or(t.Words, f.Words), t.Total+f.Total
-	t.Stored = min(cmp.Or(t.Stored, f.Stored), cmp.Or(f.Stored, t.Stored))
 	t.Counts = append(t.Counts, make([]uint64, max(len(f.Counts)-len(t.Counts), 0))...)
 	for i, count := range f.Counts {
 		t.Counts[i] += count

@@ -83,6 +83,9 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	if t.Code != "" {
 		code = t.Code
 	}
+	if code == ReasonOther {
+		code = "an error"
+	}
 	f := found.add(level, "client-refused", "cluster", "The %s was refused with %s by %s: %s %s.", who, code, t.where(),
 		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
 	switch t.Reason {

@@ -28,7 +28,7 @@ func Healthy() *diagnose.Snapshot {
 		survey.Nodes[id] = diagnose.NodeFacts{Reaches: []uint64{1, 2, 3}, Clock: now, DiskFloor: 1 << 30}
 	}
 	for i, name := range []string{"clicks", "orders"} {
-		state.Streams = append(state.Streams, &adminv1.Stream{Name: name, Subjects: []string{name + ".>"}, Partitions: 2, Replicas: 3,
+		state.Streams = append(state.Streams, &adminv1.Stream{Id: uint64(i + 1), Name: name, Subjects: []string{name + ".>"}, Partitions: 2, Replicas: 3,
 			Retention: &adminv1.Retention{MaxAge: durationpb.New(4 * time.Hour)}})
 		activity.Streams = append(activity.Streams, &adminv1.StreamActivity{Name: name, Records: 10000, Bytes: 1 << 30, PublishedRecords: float64(200 + 200*i), PublishedBytes: 1 << 19,
 			Ack: durationpb.New(5 * time.Millisecond), SincePublished: durationpb.New(time.Second), Subscriptions: uint32(1 - i), Nodes: []uint64{1, 2, 3}})

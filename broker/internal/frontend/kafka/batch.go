@@ -60,7 +60,8 @@ func batchTooLarge(size int, orMore bool) error {
 	if orMore {
 		more = "at least "
 	}
-	return refused(kerr.MessageTooLarge, "This batch has %s%d bytes unpacked, limit 1,048,576. Lower batch.size.", more, size)
+	return refused(kerr.MessageTooLarge, "This batch has %s%d bytes unpacked, limit 1,048,576. Lower batch.size. "+
+		"If it is one record, shrink or split that.", more, size)
 }
 
 // produced is a batch that a producer has sent.
