@@ -117,7 +117,7 @@ func (env *Env) Fail(err error) {
 }
 
 // Fatal is called when the node can serve no more: a write has failed, the disk was lost or replaced, the catalog cannot be read, or
-// another node has taken this one's place. It tells the other nodes first, which takes at most 50 ms.
+// another node has taken this one's place. OnFatal can delay the end by a moment.
 func (env *Env) Fatal(err error) {
 	id := ErrorID(err)
 	e, _ := explain.Lookup(id)

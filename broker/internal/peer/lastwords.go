@@ -26,7 +26,8 @@ type lastWords struct {
 // TellFailure tells the other nodes why this one exits, so that their findings can name the cause.
 func (ps *Peers) TellFailure(err error) {
 	id := env.ErrorID(err)
-	if !ps.Started.Load() || id == explain.ClusterRefused {
+	// A node that is refused or has lost its directory can still write, and must not ack for a moment longer.
+	if !ps.Started.Load() || id == explain.ClusterRefused || errors.Is(err, env.ErrDataDirLost) {
 		return
 	}
 	e, _ := explain.Lookup(id)
