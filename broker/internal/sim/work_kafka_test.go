@@ -36,7 +36,9 @@ func (l ledger) addKafka(r *kgo.Record) {
 // kafkaWork runs franz-go. An idempotent producer stores each record once, and a consumer group skips none. Commits
 // are fenced, and after the faults, a rolling restart disturbs no client.
 func (r *trial) kafkaWork() {
-	r.kafkaFencing()
+	if !r.careful { // its members share an instance id, which why has to report
+		r.kafkaFencing()
+	}
 	r.create(&adminv1.Stream{Name: "topic", Partitions: 2})
 	producer, member := r.connectKafka(), r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
 	acked, seen := ledger{}, ledger{}
