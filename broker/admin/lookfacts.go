@@ -13,17 +13,20 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 	own := func(user string) bool { return v.clients || v.user != "" && v.user == user }
 	for _, n := range l.Nodes {
 		if !v.clients {
-			n.Publishers, n.Load.Held = nil, 0
+			n.Publishers, n.Load.Held, n.Load.Busiest = nil, 0, diagnose.BusyClient{}
 		}
 		n.Credentials = slices.DeleteFunc(n.Credentials, func(c diagnose.Credential) bool { return !own(c.User) })
+		n.KafkaGroups = slices.DeleteFunc(n.KafkaGroups, func(g diagnose.KafkaGroup) bool {
+			return slices.ContainsFunc(g.Streams, func(id uint64) bool { return !seen[id] })
+		})
 		n.Reached = slices.DeleteFunc(n.Reached, func(r diagnose.Reached) bool {
 			return !v.clients && !slices.Contains(auth.Holders(catalog.CurrentAccess().Rules, r.Who), v.user)
 		})
 		n.Failures = slices.DeleteFunc(n.Failures, func(f diagnose.Failure) bool {
 			switch {
-			case f.Kind == diagnose.Refused:
+			case f.Kind == diagnose.Refused, f.Kind == diagnose.ShortLived:
 				return !own(f.User) || f.Topic != "" && catalog.Stream(f.Topic) != nil
-			case f.Kind == diagnose.ClientLost:
+			case f.Kind == diagnose.ClientLost, f.Kind == diagnose.ClientSlow, f.Kind == diagnose.ClientReset:
 				return !v.clients
 			case f.Kind == diagnose.Background: // its stream may be purged
 				return !v.clients && !seen[f.Stream]

@@ -19,7 +19,8 @@ const (
 	manyFailures = 5
 	failingFor   = 10 * time.Second
 
-	abandonedAfter = time.Hour // a consumer without members may be left over when its lag is so old
+	longPause      = 30 * time.Minute // a pause with more time left may be forgotten
+	abandonedAfter = time.Hour        // a consumer without members may be left over when its lag is so old
 
 	keepingUp    = 0.9 // of the rate at which records arrive
 	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
@@ -84,8 +85,10 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	var own Findings
-	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) {
-		s.examineProgress(&own, c)
+	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineRebalance(&own, c.Name) {
+		if s.examineProgress(&own, c); len(own) > 0 {
+			s.explainObstacles(&own[0], c)
+		}
 	}
 	s.examineGivenUp(&own, c)
 	if !own.Serious().has("consumer-stuck", "consumer-full", "consumer-dropping", "consumer-dead-letters") {
@@ -112,7 +115,11 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	absent := len(c.Members) == 0 && !restarts
 	switch blocked := blockedIn(c, patience); {
 	case c.MostIdle.GetPausedUntil() != nil:
-		found.add(levelNote, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
+		level := levelNote
+		if s.Lag(c) >= 2*patience && c.MostIdle.PausedUntil.AsTime().Sub(s.Now) > longPause {
+			level = levelWarning
+		}
+		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
 			because("It has %s.", s.left(c)).do("To go on sooner, resume it with a NATS client.")
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).
@@ -150,7 +157,11 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 		because("It has %s.", s.left(c)).
 		do("Start its program, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
 	if failures.exits.Total > 0 {
-		f.because("%s", failures.exits.lastExit())
+		if f.because("%s", failures.exits.lastExit()); s.leftBehind(c) {
+			f.Do = nil
+			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
+				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls")
+		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
 		s.adviseSkip(f, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
 	}
@@ -249,7 +260,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
-		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.avoided(st, n) > 0 {
+		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && (s.avoided(st, n) > 0 || len(s.lostHosts(n, 0)) > 0) {
 			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
 			return
 		}
@@ -272,6 +283,10 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
+	case c.Queue == nil && c.Speed > 0:
+		explainUnread(f, c)
+		return
+	case failures.ackLimit.recent():
 	case p.InFlight > 0 || p.Waiting > 0:
 		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 	default:
@@ -282,7 +297,9 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
-	if c.Queue == nil {
+	if c.Queue == nil && len(stuck) > 1 && !s.failuresOf(c).exitsWithin(p.Idle.AsDuration()) { // no record is suspect
+		f.do("If it processes records, make it commit them: check enable.auto.commit and its interval, or its own commit calls.")
+	} else if c.Queue == nil {
 		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }

@@ -2,10 +2,10 @@ package diagnose
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -27,6 +27,8 @@ const Terminated = "TERM"
 type consumerFailures struct {
 	redelivered, deadLettered, dropped tally
 	droppedSince                       map[uint64]int64 // the earliest Failure.Stored, by stream
+
+	ackLimit, rewound tally
 
 	exits      tally // of members, for any reason
 	rebalances tally // without the last member that leaves in order, as that of a periodic job does
@@ -59,6 +61,10 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	switch f.Kind {
 	case Redelivered:
 		c.redelivered.add(f, node)
+	case Rewound:
+		c.rewound.add(f, node)
+	case AckLimit:
+		c.ackLimit.add(f, node)
 	case DeadLettered:
 		c.deadLettered.add(f, node)
 	case Dropped:
@@ -116,8 +122,8 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		} else if t.Ago < FailureWindow && (t.Words != Terminated || t.exceeds(manyGivenUp, c)) {
 			f.Level = levelWarning
 		}
-		if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.Restarts) > 0 || !n.Reachable }) {
-			f.because("It may have dropped more: a node is down or has restarted in the last day, and its counts are missing.")
+		if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable }) {
+			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.")
 		}
 		for _, st := range s.streamsOf(c) { // one by one, because another team may have a queue with this name
 			s.adviseRewind(f, c, st, failures.droppedSince[st.Id])
@@ -162,8 +168,14 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 	if t := &failures.redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
 		found.add(levelWarning, "consumer-failing", AboutConsumer(c), "Queue %s has had %s %s.", c.Name,
 			prose.Numbered(t.within(FailureWindow), "redelivery", "redeliveries"), t.period()).
-			because("Its workers fail, exit, or take longer than the ack wait. They ack %s.", prose.Rate(c.Speed)).lastError(t).
+			because("Its workers fail, exit, or take longer than the ack wait of %s. They ack %s.",
+				prose.Duration(cmp.Or(c.Queue.GetAckWait().AsDuration(), consumers.DefaultAckWait)), prose.Rate(c.Speed)).lastError(t).
 			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", c.Name)
+	}
+	if t := &failures.rewound; t.continues() {
+		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c), "The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
+			because("It gets these records again. Its client seeks at each start, or two clients commit under this name without joining the group.").
+			do("Remove that seek, or give each application its own group id. See its offsets:", "consumer", "show", c.Name)
 	}
 	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
 		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", c.Name)
@@ -189,17 +201,4 @@ func (t *tally) lastExit() string {
 		how = " lost its connection or session "
 	}
 	return "Member " + t.Words + how + prose.Roughly(t.Ago) + " ago."
-}
-
-// examineUncommitted finds Kafka groups whose members come and go before their first commit. No partition knows such a group.
-func (s *Snapshot) examineUncommitted(found *Findings) {
-	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
-		failures := s.failing()[name]
-		if s.Unanswered || failures.exits.Protocol != "kafka" || !failures.lost.continues() && !failures.exits.repeats(churnSteps) {
-			continue
-		}
-		if !slices.ContainsFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == name }) {
-			explainRebalances(found, &failures.exits).because("The group has never committed an offset.")
-		}
-	}
 }

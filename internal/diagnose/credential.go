@@ -28,10 +28,11 @@ func (c Certificate) date() string { return c.Ends.UTC().Format("2006-01-02 15:0
 // Credential is a token or certificate that a client has used.
 type Credential struct {
 	Certificate
-	User  string        `json:"user"`
-	Token string        `json:"token,omitempty"` // its id; empty for a certificate
-	Host  netip.Addr    `json:"host"`            // of the last use
-	Ago   time.Duration `json:"ago"`             // since then
+	User   string        `json:"user"`
+	Token  string        `json:"token,omitempty"`  // its id; empty for a certificate
+	Host   netip.Addr    `json:"host"`             // of the last use
+	Ago    time.Duration `json:"ago"`              // since then
+	Pruned bool          `json:"pruned,omitempty"` // the token has expired, and is not in the catalog any more
 }
 
 // InUse reports whether a client will probably need the credential again.
@@ -95,7 +96,10 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 			f.do("Renew it with `tidewire cert renew " + c.User + "` where ca.key is, or with its issuer. Then give the client the new file, and reconnect it.")
 			continue
 		}
-		f.do("Create a new token, and give it to the client:", "token", "create", c.User).
-			do("When no client needs the old one:", "token", "revoke", c.Token)
+		if f.do("Create a new token, and give it to the client:", "token", "create", c.User); left > 0 {
+			f.do("When no client needs the old one:", "token", "revoke", c.Token)
+		} else if !c.Pruned {
+			f.do("Or, if that client is not needed any more:", "token", "revoke", c.Token)
+		}
 	}
 }

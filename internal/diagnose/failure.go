@@ -16,12 +16,23 @@ const (
 	Redelivered  = "redelivered"   // a record of a queue
 	DeadLettered = "dead_lettered" // a record of a queue
 	Dropped      = "dropped"       // a record of a queue without dead letters
+	Deduplicated = "deduplicated"  // a record with the message id of an earlier one
 	Rebalanced   = "rebalanced"    // a member has left a consumer group
 	Exhausted    = "exhausted"     // a memory budget, which the reason names
 	Background   = "background"    // an attempt of the task that the reason names
 	ClientLost   = "client_lost"   // a connection has timed out; Cause.Client is the host
 	PeerFailed   = "peer_failed"   // another node exits with the error that the reason names
 	LinkLost     = "link_lost"     // the connection to another node
+)
+
+// These kinds also occur in normal work, so only findings use them.
+const (
+	AckLimit    = "ack_limit"    // a NATS consumer is at its max_ack_pending, which Failure.Words has
+	Conflict    = "conflict"     // the condition of a publish does not hold
+	Rewound     = "rewound"      // the offset of a consumer has moved far back in a partition
+	ClientReset = "client_reset" // a connection has ended with a TCP reset; Cause.Client is the host
+	ClientSlow  = "client_slow"  // a connection is lossy or congested; Cause.Client is the host
+	ShortLived  = "short_lived"  // a connection has ended within FailureStep; Cause.Client is the host
 )
 
 // The reasons of a rebalance.

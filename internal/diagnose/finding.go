@@ -33,6 +33,7 @@ type Finding struct {
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
 	variant   string        // a change of it begins that time again
+	refusal   string        // the words of the refusal that it quotes
 	early     bool          // it is a note until then
 	unsettles bool          // cluster status --wait waits for its end
 	left      time.Duration // until a disk that fills is full
@@ -144,13 +145,13 @@ type Report struct {
 	Checked  []string `json:"checked" doc:"what the command has looked at"`
 }
 
-// AddFlags adds flags to the commands that lack them. Otherwise a command that the user copies could change another cluster.
+// AddFlags adds flags to the commands that ask a cluster. Otherwise a command that the user copies could change another cluster.
 func (all Findings) AddFlags(flags [][2]string) {
 	for i := range all {
 		for j := range all[i].Do {
 			do := &all[i].Do[j]
 			for _, flag := range flags {
-				if do.Command != "" && !strings.Contains(do.Command, " "+flag[0]+" ") {
+				if do.Command != "" && !strings.HasPrefix(do.Command, "tidewire explain ") && !strings.Contains(do.Command, " "+flag[0]+" ") {
 					do.Command += " " + flag[0] + " " + flag[1]
 				}
 			}

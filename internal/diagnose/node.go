@@ -56,9 +56,12 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 		return
 	}
 	examineResources(found, n)
-	s.examineDelays(found, n)
 	s.examineReach(found, n)
-	s.examineSpeed(found, n)
+	before := len(*found)
+	s.examineDelays(found, n)
+	if s.examineSpeed(found, n); len(*found) > before {
+		(*found)[before].nameBusiest(n)
+	}
 	s.examineSpace(found, n)
 	s.examineDeleting(found, n)
 }

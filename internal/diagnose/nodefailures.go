@@ -50,6 +50,7 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 	s.examineRestarts(found, nodes)
 	s.examineFlapping(found, nodes)
 	s.examineLostClients(found, nodes)
+	s.examineClientLinks(found, nodes)
 	for _, t := range tallies(nodes, Exhausted, func(c Cause) Cause { return c }) {
 		if t.continues() {
 			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.", t.Reason,
@@ -136,44 +137,6 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
 	}
-}
-
-// MostHosts is how many hosts of clients a node reports.
-const MostHosts = 1000
-
-// examineLostClients finds nodes whose connections to a host have timed out, and have not come back. The host may just be
-// off, so that counts only if it reaches other nodes, or if the node has lost several hosts and has no client left.
-func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
-	var ids []uint64
-	var hosts []string
-	for _, n := range nodes {
-		lost := len(tallies([]*Node{n}, ClientLost, func(c Cause) Cause { return c }))
-		for i := range n.Failures {
-			f := &n.Failures[i]
-			connected := func(n *Node) bool { return slices.Contains(n.Hosts, f.Host) }
-			if f.Kind != ClientLost || f.Ago < leastPause || connected(n) || len(n.Hosts) == MostHosts || n.lostPeerAround(f.Ago) {
-				continue
-			}
-			if len(n.Hosts) == 0 && lost > 1 || slices.ContainsFunc(s.Nodes, connected) {
-				ids, hosts = append(ids, n.Id), append(hosts, f.Client)
-			}
-		}
-	}
-	if slices.Sort(hosts); len(ids) > 0 {
-		ids = slices.Compact(ids)
-		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
-			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
-		})
-		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s have timed out, and have not come back.",
-			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
-			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").
-			do("Check that these hosts run, and the routes and firewalls between them and the nodes.")
-	}
-}
-
-// lostPeerAround reports whether the node has lost a connection to another one about so long ago, or since.
-func (n *Node) lostPeerAround(ago time.Duration) bool {
-	return slices.ContainsFunc(n.Failures, func(f Failure) bool { return f.Kind == LinkLost && f.Ago < ago+leastPause })
 }
 
 // examineBackground finds background tasks that keep failing. A task that fails for several streams is one finding.

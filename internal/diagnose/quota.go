@@ -12,29 +12,40 @@ type Reached struct {
 	Limit string `json:"limit"`
 	Most  uint64 `json:"most"`
 	Rate  bool   `json:"rate,omitempty"`
+	Now   bool   `json:"now,omitempty"` // in the last seconds
 }
 
 // quotaPatience is longer than one burst stays in Reached.
 const quotaPatience = time.Minute + WatchEvery + WatchEvery/2
 
-// examineQuotas finds the quotas that hold their clients back. That is what they are for, so a burst gets a note.
-func (s *Snapshot) examineQuotas(found *Findings, about Target) {
-	var told []Reached
+// reached returns the limits that any node has reached, each once.
+func (s *Snapshot) reached() (all []Reached) {
 	for _, n := range s.Nodes {
 		for _, r := range n.Reached {
-			if slices.Contains(told, r) {
-				continue
+			if i := slices.IndexFunc(all, func(o Reached) bool { return o.Who == r.Who && o.Limit == r.Limit }); i < 0 {
+				all = append(all, r)
+			} else if r.Now {
+				all[i] = r
 			}
-			told = append(told, r)
-			what := "The cluster has refused requests of %s in the last minute: its quota %s is %d."
-			if r.Rate {
-				what = "The cluster has slowed %s down in the last minute: its quota %s is %d a second."
-			}
-			f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
-				do("See what it uses:", "quota", "ls", r.Who).
-				do("If it needs more, raise the quota, for example to twice as much:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
-			if about.Kind == "" {
-				f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
+		}
+	}
+	return all
+}
+
+// examineQuotas finds the quotas that hold their clients back. That is what they are for, so a burst gets a note.
+func (s *Snapshot) examineQuotas(found *Findings, about Target) {
+	for _, r := range s.reached() {
+		what := "The cluster has refused requests of %s in the last minute: its quota %s is %d."
+		if r.Rate {
+			what = "The cluster has slowed %s down in the last minute: its quota %s is %d a second."
+		}
+		f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
+			do("See what it uses:", "quota", "ls", r.Who).
+			do("If it needs more, raise the quota, for example to twice as much:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
+		if about.Kind == "" {
+			f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
+			if r.Now {
+				f.patience = burstPatience
 			}
 		}
 	}

@@ -2,10 +2,12 @@ package diagnose
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,20 +26,28 @@ const (
 	mostRefused = 32
 )
 
+// refusals returns the refusals of all nodes, the newest first.
+func (s *Snapshot) refusals() []*tally {
+	if s.refused == nil {
+		s.refused = new(tallies(s.Nodes, Refused, func(c Cause) Cause {
+			if c.User != "" { // each copy of an application may have its own name
+				c.Client = ""
+			}
+			return c
+		}))
+	}
+	return *s.refused
+}
+
 // examineRefusals reports the clients that the nodes refuse. The other findings must be in found, as they may be the cause.
 func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	var all Findings
-	for _, t := range tallies(s.Nodes, Refused, func(c Cause) Cause {
-		if c.User != "" { // each copy of an application may have its own name
-			c.Client = ""
-		}
-		return c
-	}) {
+	for _, t := range s.refusals() {
 		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name)
 		// Many Kafka responses have no room for the reason.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
-		case s.explains(*found, t):
+		case s.explains(*found, t), found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
 		case concerns && t.continues():
 			explainRefusal(&all, levelWarning, t)
 		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
@@ -53,6 +63,9 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 
 // explains reports whether another finding has the cause of a refusal.
 func (s *Snapshot) explains(found Findings, t *tally) bool {
+	if slices.ContainsFunc(found, func(f Finding) bool { return f.refusal != "" && f.refusal == t.Words && f.patience == 0 }) {
+		return true
+	}
 	switch t.Reason {
 	case wire.CodeOverloaded.String():
 		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
@@ -66,14 +79,35 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	return false
 }
 
-func explainRefusal(found *Findings, level string, t *tally) {
+// misses reports whether a client keeps being refused because a stream is deleted.
+func (s *Snapshot) misses(t *tally, st *adminv1.Stream) bool {
+	if t.Reason != wire.CodeUnknownStream.String() && t.Reason != ReasonNoResponders || s.Named[st.Name] != nil || !t.continues() {
+		return false
+	}
+	return t.Topic == st.Name || slices.ContainsFunc(streamInText.FindAllStringSubmatch(t.Words, -1), func(m []string) bool {
+		return m[1] == st.Name || overlap(st.Subjects, m[1])
+	})
+}
+
+var streamInText = regexp.MustCompile(`(?:"|captures )([^\s",]+)`)
+
+// who names the client of a refusal.
+func (t *tally) who() string {
 	who := strings.TrimSpace(t.Protocol + " client")
 	if t.Client != "" {
 		who += fmt.Sprintf(" %q", t.Client)
 	}
-	if who += " at " + t.Host.String(); t.User != "" {
+	if t.Host.IsValid() {
+		who += " at " + t.Host.String()
+	}
+	if t.User != "" {
 		who += fmt.Sprintf(" (user %s)", t.User)
 	}
+	return who
+}
+
+func explainRefusal(found *Findings, level string, t *tally) {
+	who := t.who()
 	if t.Topic != "" {
 		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.", who, t.where(), t.Topic, prose.Roughly(t.Ago)).
 			because("%s", t.Words).do("To create it:", "stream", "create", t.Topic, "--subject", t.Topic)
@@ -96,6 +130,9 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case ReasonNoResponders:
 		f.do("Start the service that should reply, or correct the subject. If a stream should store it, compare the subjects:", "stream", "ls")
 	case wire.CodeOverloaded.String():
+		if strings.Contains(t.Words, "limit of open files") {
+			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
+		}
 		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").do("See the usual causes:", "explain", t.Reason)
 	case ReasonOther:
 		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", t.Protocol)

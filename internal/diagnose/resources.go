@@ -8,6 +8,30 @@ type ConnectionLoad struct {
 	Limit  int    `json:"limit"`
 	Holder Sender `json:"holder,omitzero"` // the client with most of them, if the load is high
 	Held   int    `json:"held,omitempty"`
+
+	Busiest BusyClient `json:"busiest,omitzero"`
+}
+
+// BusyClient is a client that causes most of a node's traffic, in bytes a second.
+type BusyClient struct {
+	Sender
+	Publishes float64 `json:"publishes,omitempty"`
+	Reads     float64 `json:"reads,omitempty"`
+}
+
+// leastBusy is the rate below which a client fills no link or disk.
+const leastBusy = 100 << 10
+
+// nameBusiest adds to a finding about slowness the client that causes most traffic at one of the nodes.
+func (f *Finding) nameBusiest(nodes ...*Node) {
+	for _, n := range nodes {
+		if c := n.Load.Busiest; c.Publishes+c.Reads >= leastBusy {
+			f.because("Most client traffic of node %d is that of the %s, which publishes %s/s and reads %s/s there.", n.Id, c.Sender,
+				prose.Size(uint64(c.Publishes)), prose.Size(uint64(c.Reads))).
+				do("If that client is the cause, slow it down or give it a quota.")
+			return
+		}
+	}
 }
 
 // High reports whether the node has 80% of the connections that it may have.

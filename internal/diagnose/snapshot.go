@@ -34,6 +34,7 @@ type Snapshot struct {
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
 	byConsumer map[string]*consumerFailures // the same for failing
+	refused    *[]*tally                    // and for refusals
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 }
@@ -69,6 +70,7 @@ type NodeFacts struct {
 	Restarts     []Restart    // the newest first
 	Hosts        []netip.Addr // of its clients, at most MostHosts
 	Credentials  []Credential
+	KafkaGroups  []KafkaGroup // only the coordinator has them
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out
 	Unmoved      string // why old records do not move to the object store

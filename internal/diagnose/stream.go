@@ -117,7 +117,7 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 		}
 	}
 	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.Activity.PublishedBytes))).
-		do("See how the load is spread:", "top", "nodes")
+		do("See how the load is spread:", "top", "nodes").nameBusiest(s.nodesOf(st)...)
 }
 
 // examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
@@ -198,6 +198,13 @@ func (s *Snapshot) examineDeleted(found *Findings, st *adminv1.Stream) *Finding 
 	if st.DeletedBytes > 0 {
 		f.because("They use %s on the node that was asked.", prose.Size(st.DeletedBytes))
 	}
-	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
-		do("Bring it back:", "stream", "undelete", "--id", st.Id).do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
+	f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
+		do("Bring it back:", "stream", "undelete", "--id", st.Id)
+	for _, t := range s.refusals() {
+		if s.misses(t, st) {
+			f.Level = LevelProblem
+			return f.because("The %s still needs it, and was refused %s ago.", t.who(), prose.Roughly(t.Ago)).do("Or stop its clients.")
+		}
+	}
+	return f.do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
 }

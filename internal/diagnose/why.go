@@ -70,6 +70,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	s.examineCopying(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
 	s.examineUncommitted(&r.Findings)
+	s.examineChurn(&r.Findings)
+	s.examineUnstored(&r.Findings, s.Streams)
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
@@ -169,6 +171,7 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 	}
 	s.examineNodeFailures(found, nodes)
 	s.examineReplication(found, streams)
+	s.examineUnstored(found, streams)
 	for _, st := range streams {
 		s.examineStream(found, st, true)
 		examineArrivals(found, st)

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 const (
@@ -32,6 +33,7 @@ type credentialID struct {
 type use struct {
 	diagnose.Credential
 	last time.Time
+	hash []byte // of a token
 }
 
 func idOf(id *auth.Identity) credentialID {
@@ -42,7 +44,7 @@ func idOf(id *auth.Identity) credentialID {
 }
 
 // note records a use. life is nil for a credential that note has seen before.
-func (u *used) note(id *auth.Identity, life *diagnose.Certificate) {
+func (u *used) note(id *auth.Identity, life *diagnose.Certificate, hash []byte) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	one := u.all[idOf(id)]
@@ -50,7 +52,7 @@ func (u *used) note(id *auth.Identity, life *diagnose.Certificate) {
 		if life == nil || len(u.all) >= mostUsed {
 			return
 		}
-		one = &use{Credential: diagnose.Credential{Certificate: *life, User: id.Name, Token: id.Token}}
+		one = &use{Credential: diagnose.Credential{Certificate: *life, User: id.Name, Token: id.Token}, hash: hash}
 		u.all[idOf(id)] = one
 	}
 	one.Host, one.last = id.Remote.Addr(), time.Now()
@@ -58,23 +60,36 @@ func (u *used) note(id *auth.Identity, life *diagnose.Certificate) {
 
 func (gd *Guard) noteToken(from *auth.Identity, t *cluster.Token) {
 	gd.used.note(&auth.Identity{Name: t.Name, Token: t.ID, Remote: from.Remote},
-		&diagnose.Certificate{Begins: time.UnixMilli(t.Created), Ends: time.UnixMilli(t.Expires)})
+		&diagnose.Certificate{Begins: time.UnixMilli(t.Created), Ends: time.UnixMilli(t.Expires)}, t.Hash)
+}
+
+// pruned returns the expired token that credentials prove, if the catalog has dropped it while it was in use.
+func (u *used) pruned(credentials string) *cluster.Token {
+	given, err := creds.ParseCredentials(credentials)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	one := u.all[credentialID{token: given.ID}]
+	if err != nil || one == nil || time.Now().Before(one.Ends) {
+		return nil
+	}
+	a := cluster.Access{Tokens: []cluster.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(), Expires: one.Ends.UnixMilli()}}}
+	return a.Verify(given, time.Time{})
 }
 
 // NoteCertificate records the use of a certificate. id comes from Certified.
 func (gd *Guard) NoteCertificate(id *auth.Identity, cert *x509.Certificate) {
 	if !id.Node {
-		gd.used.note(id, &diagnose.Certificate{Begins: cert.NotBefore, Ends: cert.NotAfter})
+		gd.used.note(id, &diagnose.Certificate{Begins: cert.NotBefore, Ends: cert.NotAfter}, nil)
 	}
 }
 
 // InUse returns the credentials in use that expire first, and the newest others, which may have replaced some.
 func (gd *Guard) InUse() []diagnose.Credential {
 	for id := range gd.Clients.Identities {
-		gd.used.note(id, nil)
+		gd.used.note(id, nil, nil)
 	}
 	var due, others []diagnose.Credential
-	for _, c := range gd.used.current(gd.Catalog.State().CurrentAccess()) {
+	for _, c := range gd.used.current(gd.Catalog) {
 		if c.Due(time.Now()) {
 			due = append(due, c)
 		} else {
@@ -87,25 +102,28 @@ func (gd *Guard) InUse() []diagnose.Credential {
 }
 
 // current forgets the credentials that are not in use, and returns the others unless they are revoked.
-func (u *used) current(a *cluster.Access) (all []diagnose.Credential) {
+func (u *used) current(catalog *cluster.Catalog) (all []diagnose.Credential) {
 	u.mu.Lock()
 	seen := make(map[credentialID]use, len(u.all))
 	for id, one := range u.all {
 		seen[id] = *one
 	}
 	u.mu.Unlock()
-	tokens := make(map[string]bool, len(a.Tokens))
+	a := catalog.State().CurrentAccess() // not older than seen
+	tokens, newest := make(map[string]bool, len(a.Tokens)), int64(0)
 	for i := range a.Tokens {
-		tokens[a.Tokens[i].ID] = true
+		tokens[a.Tokens[i].ID], newest = true, max(newest, a.Tokens[i].Created)
 	}
 	for id, one := range seen {
 		one.Ago = time.Since(one.last)
+		one.Pruned = id.token != "" && !tokens[id.token]
 		switch {
-		case !one.InUse():
+		// A new token removes the expired ones from the catalog. Any other missing token is revoked.
+		case !one.InUse(), one.Pruned && (newest < one.Ends.UnixMilli() || one.Ago > diagnose.FailureWindow):
 			u.mu.Lock()
 			delete(u.all, id)
 			u.mu.Unlock()
-		case tokens[id.token], id.key != "" && a.Revocation(id.key) == nil:
+		case id.token != "", a.Revocation(id.key) == nil:
 			all = append(all, one.Credential)
 		}
 	}

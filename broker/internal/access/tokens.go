@@ -17,7 +17,7 @@ import (
 )
 
 // ErrToken is the answer to a token that does not exist. It does not say which part is wrong.
-var ErrToken = &wire.Error{Code: wire.CodeAuth, Message: "this token is not valid here: it is mistyped, was revoked, or belongs to another cluster"}
+var ErrToken = &wire.Error{Code: wire.CodeAuth, Message: "this token is not valid here: it is mistyped, has expired, was revoked, or belongs to another cluster"}
 
 // Token returns the token that credentials prove (creds.Token.Credentials). node says whether a node wants to join with it.
 func (gd *Guard) Token(credentials string, node bool) (*cluster.Token, error) {
@@ -38,14 +38,18 @@ func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
 	case t == nil:
 		return nil, ErrToken
 	case time.Now().UnixMilli() >= t.Expires:
-		return nil, &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s expired on %s UTC: make a new one with `tidewire token create`",
-			t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
+		return nil, errExpired(t)
 	case node && !t.Node:
 		return nil, &wire.Error{Code: wire.CodeAuth, Message: "this token is for a client: `tidewire token create --node` makes one for nodes"}
 	case !node && t.Node:
 		return nil, &wire.Error{Code: wire.CodeAuth, Message: "this token is for nodes that join: `tidewire token create NAME` makes one for clients"}
 	}
 	return t, nil
+}
+
+func errExpired(t *cluster.Token) error {
+	return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s expired on %s UTC: make a new one with `tidewire token create`",
+		t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
 }
 
 // errTokenWithoutTLS refuses a token that others could have read.
@@ -66,6 +70,9 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 	t := gd.proven(credentials)
 	if t != nil && !t.Node {
 		gd.noteToken(id, t)
+	} else if old := gd.used.pruned(credentials); old != nil {
+		gd.noteToken(id, old)
+		return errExpired(old)
 	}
 	if _, err := usable(t, false); err != nil {
 		return err

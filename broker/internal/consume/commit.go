@@ -186,6 +186,7 @@ func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Con
 	}
 	if c != nil && q.Offset < c.Floor { // others count on it that a consumer with one ID never needs a finished record again
 		a.commands.Seek(c.ID, q.Offset)
+		a.countRewind(c, q.Offset)
 		if alone {
 			changed = strings.TrimSuffix(fmt.Sprintf("offset %d back to %d, %s", c.Floor, q.Offset, changed), ", ")
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,6 +65,7 @@ func (g *group) publishDeadLetters() {
 			g.retryDeadLetters()
 			return
 		}
+		dated := uint64(math.MaxUint64)
 		for _, d := range dead {
 			err := a.publishDead(g.consumer, subject, d)
 			if gap := replica.Unread(err); gap.Final() {
@@ -78,7 +80,9 @@ func (g *group) publishDeadLetters() {
 				g.retryDeadLetters()
 				return
 			}
-			g.countDead(subject, d)
+			if g.countDead(subject, d, d.Offset < dated) {
+				dated = d.Offset
+			}
 			a.mu.Lock()
 			if !g.ended {
 				g.queue.Buried(d.Offset, &a.commands)

@@ -134,7 +134,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		all = append(append(all, states...), idle...)
 	}
 	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.Partition == nil { // an operator has dealt with them
-		cs.Failures.Forget(func(f *diagnose.Cause) bool { return f.Consumer == c.Name && slices.Contains(c.Streams, f.Stream) })
+		cs.Failures.Forget(func(f *diagnose.Cause) bool {
+			return f.Consumer == c.Name && f.Kind != diagnose.Rewound && slices.Contains(c.Streams, f.Stream)
+		})
 	}
 	return all, nil
 }

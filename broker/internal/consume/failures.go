@@ -34,14 +34,18 @@ func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
 	}
 }
 
-// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one. It may read the disk.
-func (g *group) countDead(subject string, d consumers.Dead) {
+// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one.
+// It reads the time of the record only if that is the oldest of its round.
+func (g *group) countDead(subject string, d consumers.Dead, oldest bool) (dated bool) {
 	f := g.failure(diagnose.DeadLettered, d.Reason)
 	if subject == "" {
 		f.Kind = diagnose.Dropped
+	}
+	if subject == "" && oldest {
 		_, _ = g.partition.part.At(d.Offset, func(r *replica.Record) { f.Stored = r.Stored }) // if it fails, a seek would not help
 	}
 	g.partition.consumers.Failures.Add(f)
+	return f.Stored != 0
 }
 
 // countExitLocked counts that the owner of the partition has left.
@@ -62,6 +66,8 @@ func (cs *Consumers) endRedrive(ctx context.Context, r admin.Redrive) {
 	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
 	request := consumersRequest{Name: r.Consumer, Settings: true, Redriven: &r}
 	for range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(cs.Catalog.State()), peer.AskConsumers, request) {
 	}
@@ -75,4 +81,14 @@ func (cs *Consumers) forgetDeadLetters(r *admin.Redrive) {
 		return c.Kind == diagnose.DeadLettered && c.Consumer == r.Consumer && st != nil &&
 			slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
 	})
+}
+
+// farBack is more records than commits that overtake each other move an offset back.
+const farBack = 100
+
+// countRewind tells the findings if the offset of a consumer moves far back.
+func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
+	if to < c.Floor && c.Floor-to >= farBack {
+		a.consumers.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name}})
+	}
 }

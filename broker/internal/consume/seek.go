@@ -111,6 +111,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	a.passLostLocked(c, start)
 	if !keeps {
 		a.commands.Seek(c.ID, to)
+		a.countRewind(c, to)
 		return
 	}
 	a.commands.Done(c.ID, consumers.Range{End: to})

@@ -243,6 +243,18 @@ func (c *Coordinator) Has(group, member string) bool {
 	return err == nil
 }
 
+// Awaited returns a member for which a rebalance waits, or nil, and when that wait began and ends at the latest.
+func (c *Coordinator) Awaited(group string) (member *JoinRequest, began, deadline time.Time) {
+	if g := c.groups[group]; g != nil {
+		for _, m := range g.members {
+			if g.state == PreparingRebalance && m.joining == nil || g.state == CompletingRebalance && m == g.leader {
+				return &m.request, g.began, g.deadline
+			}
+		}
+	}
+	return nil, began, deadline
+}
+
 // Description is a group at one time.
 type Description struct {
 	State        State

@@ -33,6 +33,7 @@ type group struct {
 	topics  map[string]int        // how many members subscribe to each
 
 	deadline time.Time // members must have called Join by then, or in the other states Sync
+	began    time.Time // when the deadline was set
 	gather   time.Time // no generation begins before
 	assigned charge    // for the assignments
 	fence    string    // see Coordinator.Fence
@@ -182,7 +183,7 @@ func (g *group) setDeadline(now time.Time) {
 	for _, m := range g.members {
 		longest = max(longest, m.request.Rebalance)
 	}
-	g.deadline = now.Add(longest)
+	g.began, g.deadline = now, now.Add(longest)
 }
 
 func (g *group) describeMembers() []Member {

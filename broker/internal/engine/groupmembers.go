@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/broker/internal/failures"
-	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/importnames"
 )
 
@@ -189,18 +186,4 @@ func (t *tenure) continues(current *tenure, _ time.Time) error {
 		return kerr.NotCoordinator
 	}
 	return nil
-}
-
-// countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so it counts under
-// the first of its topics, which decides who sees it.
-func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason string) {
-	f := failures.Exit(0, name, cmp.Or(m.Instance, m.ClientID)+" at "+strings.TrimPrefix(m.Host, "/"), reason)
-	for _, topic := range m.Topics {
-		if st := en.Catalog.State().Stream(topic); st != nil {
-			f.Stream = st.ID
-			break
-		}
-	}
-	f.Protocol = roster.Kafka
-	en.Failures.Add(f)
 }

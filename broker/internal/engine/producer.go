@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -170,15 +171,21 @@ func (p *Producer) Distance() time.Duration { return p.part.Raft.Distance() }
 // Flush sends the batches that producers have queued in a partition to its replicas, all in one entry.
 func Flush(part *replica.Partition) { part.Raft.Flush() }
 
-// Duplicates returns which records are stored already, if that is why a batch was refused.
-func Duplicates(err error) (answer wire.Duplicates, are bool) {
+// Duplicates returns which records are stored already, if that is why a batch was refused. It counts them.
+func (p *Producer) Duplicates(err error) (answer wire.Duplicates, are bool) {
 	dup, are := errors.AsType[*raft.DuplicateError](err)
 	if !are {
 		return answer, false
 	}
+	p.CountUnstored(diagnose.Deduplicated, len(dup.Records))
 	answer = wire.Duplicates{Quorum: dup.Quorum, Voters: dup.Voters, Records: make([]wire.Duplicate, len(dup.Records))}
 	for i, r := range dup.Records {
 		answer.Records[i] = wire.Duplicate{Index: r.Index, Offset: uint64(r.Offset)}
 	}
 	return answer, true
+}
+
+// CountUnstored counts publishes that the stream has not stored because of their message ids or conditions.
+func (p *Producer) CountUnstored(kind string, count int) {
+	p.engine.Failures.Add(diagnose.Failure{Total: uint64(count), Cause: diagnose.Cause{Kind: kind, Stream: p.part.Stream().ID}})
 }

@@ -16,7 +16,7 @@ import (
 //	            that gives no credit is not slow: nothing is written for it, so nothing waits
 //	unsent      more than twice Config.Backlog waits, because the client keeps asking and does not read the answers. If
 //	            the output of all clients takes one and a half times OutboundMemory, less is enough: see Config.MostUnsent
-//	vanished    the client's kernel does not acknowledge what the node sent, and has been silent for vanishedAfter. If
+//	vanished    the client's kernel does not acknowledge what the node sent, and has been silent for 10 seconds. If
 //	            nothing is unacknowledged, TCP keepalive finds out in the same time
 //
 // For the first three, the client gets an IDLE error. A client that does not read cannot be told anything.

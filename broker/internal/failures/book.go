@@ -1,5 +1,5 @@
 // Package failures counts what fails in a node, for all protocols. The metric tidewire_failures_total and the findings
-// of package diagnose both come from these counts. They are only in memory.
+// of package diagnose both come from these counts. Only those of Book.Save outlive the process.
 package failures
 
 import (
@@ -64,7 +64,7 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	}
 	e.counts[stepOf(now)%steps] += count
 	e.Total, e.Host, e.last = e.Total+count, f.Host, now
-	e.Stored = min(cmp.Or(e.Stored, f.Stored), cmp.Or(f.Stored, e.Stored))
+	e.Stored = earliest(e.Stored, f.Stored)
 	if f.Words != "" && f.Words != e.Words {
 		e.Words, e.Filters = strings.Clone(f.Words), f.Filters
 	}
@@ -146,7 +146,7 @@ func (b *Book) Recent() []diagnose.Failure {
 	all := b.copies()
 	for i := range all {
 		f := &all[i]
-		f.Client, f.Topic, f.Words = shown(f.Client), shown(f.Topic), shown(f.Words)
+		f.Client, f.Topic, f.Words = Shown(f.Client), Shown(f.Topic), Shown(f.Words)
 	}
 	slices.SortFunc(all, func(a, b diagnose.Failure) int { return cmp.Compare(a.Ago, b.Ago) })
 	return all
@@ -178,5 +178,5 @@ func (b *Book) copies() (all []diagnose.Failure) {
 
 func cut(text string, most int) string { return text[:min(len(text), most)] }
 
-// shown returns the start of a client's text as UTF-8, without tokens. Add keeps more, so a token at the end is complete.
-func shown(text string) string { return strings.ToValidUTF8(cut(creds.HideTokens(text), mostText), "") }
+// Shown returns the start of a client's text as UTF-8, without tokens. Add keeps more, so a token at the end is complete.
+func Shown(text string) string { return strings.ToValidUTF8(cut(creds.HideTokens(text), mostText), "") }

@@ -25,6 +25,10 @@ type totals struct {
 }
 
 func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
+	switch c.Kind {
+	case diagnose.AckLimit, diagnose.ClientReset, diagnose.ClientSlow, diagnose.Conflict, diagnose.Rewound, diagnose.ShortLived:
+		return
+	}
 	if t.counters == nil {
 		t.counters, t.named = make(map[Labels]uint64), make(map[Labels]time.Time)
 	}

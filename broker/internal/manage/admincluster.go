@@ -65,7 +65,8 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 
 // addTroubles adds the parts of a status that only findings need.
 func (mg *Manager) addTroubles(s *placement.NodeStatus) {
-	s.Failures, s.Restarts, s.NoInodes = mg.Failures.Recent(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
+	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
+	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
 	s.Lateness, s.RoundTrips = time.Duration(mg.lateness.Load()), make(map[uint64]diagnose.RoundTrip)
 	if mg.Clustered {
@@ -73,7 +74,7 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 			s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}
 		})
 	}
-	s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
+	s.Hosts, s.Load.Busiest = mg.Clients.Hosts(diagnose.MostHosts), mg.Clients.Busiest(time.Now())
 	if s.Load.Open, s.Load.Limit = int(mg.Connections.Load()), mg.Config().MaxConnections; s.Load.High() {
 		s.Load.Holder, s.Load.Held = mg.Clients.MostConnected()
 	}

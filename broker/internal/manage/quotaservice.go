@@ -119,8 +119,10 @@ func measureQuotas(book *quota.Book) (all []telemetry.Quota) {
 // reachedQuotas returns the limits that have held a client back at this node in the last minute.
 func (mg *Manager) reachedQuotas() (all []diagnose.Reached) {
 	for _, t := range mg.Usage.Tabs() {
-		for _, l := range mg.Usage.Report(t, time.Now()).Reached {
-			all = append(all, diagnose.Reached{Who: t.Who, Limit: l.String(), Most: t.Terms().Limits[l], Rate: l < auth.Connections})
+		r := mg.Usage.Report(t, time.Now())
+		for _, l := range r.Reached {
+			all = append(all, diagnose.Reached{Who: t.Who, Limit: l.String(), Most: t.Terms().Limits[l], Rate: l < auth.Connections,
+				Now: slices.Contains(r.Recent, l) || slices.Contains(r.Hungry, l)})
 		}
 	}
 	return all

@@ -53,12 +53,13 @@ type NodeStatus struct {
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 
 	// These come with Activity.
-	Load       diagnose.ConnectionLoad       `json:"load,omitzero"`
-	NoInodes   bool                          `json:"no_inodes,omitempty"`
-	Lateness   time.Duration                 `json:"lateness,omitempty"`
-	RoundTrips map[uint64]diagnose.RoundTrip `json:"round_trips,omitempty"`
-	Traffic    map[string]diagnose.Traffic   `json:"traffic,omitempty"`
-	Publishers []diagnose.Publisher          `json:"publishers,omitempty"`
+	Load        diagnose.ConnectionLoad       `json:"load,omitzero"`
+	KafkaGroups []diagnose.KafkaGroup         `json:"kafka_groups,omitempty"`
+	NoInodes    bool                          `json:"no_inodes,omitempty"`
+	Lateness    time.Duration                 `json:"lateness,omitempty"`
+	RoundTrips  map[uint64]diagnose.RoundTrip `json:"round_trips,omitempty"`
+	Traffic     map[string]diagnose.Traffic   `json:"traffic,omitempty"`
+	Publishers  []diagnose.Publisher          `json:"publishers,omitempty"`
 }
 
 // StatusRequest asks a node for its status.

@@ -91,6 +91,7 @@ type Detached struct {
 	expiry       *time.Timer   // closes the connection when the client's certificate expires; nil if it has none
 	unwatch      func()        // ends the watch for the revocation of that certificate
 	adminAt      string        // where the admin API is served; empty: on this connection too
+	kafka        bool
 	closed       atomic.Bool
 	resets       atomic.Bool // see ResetOnClose
 	failures     *failures.Book
@@ -118,7 +119,9 @@ func (d *Detached) Read(b []byte) (int, error) {
 		return n, nil
 	}
 	n, err := d.Conn.Read(b)
-	if err != nil {
+	if err != nil && d.kafka {
+		d.failures.ClientEnded(&d.identity, err)
+	} else if err != nil {
 		d.failures.ConnectionEnded(&d.identity, err)
 	}
 	return n, err
@@ -150,6 +153,9 @@ func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.I
 	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle,
 		failures: &pt.Failures}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
+	if d.kafka = speaks == &pt.Kafka.Open; d.kafka {             // the other protocols have pings
+		pt.Failures.WatchLink(d.socket(), id)
+	}
 	if pt.AdminPort != nil {
 		d.adminAt = pt.AdminAddr().String()
 	}

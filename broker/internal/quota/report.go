@@ -12,12 +12,12 @@ type Report struct {
 	Used    auth.Amounts `json:"used"`              // rates, connections and subscriptions
 	Hungry  []auth.Limit `json:"hungry,omitempty"`  // the rates of which the clients want more
 	Reached []auth.Limit `json:"reached,omitempty"` // the limits that have slowed down or refused a client within reachedFor
+	Recent  []auth.Limit `json:"-"`                 // those of them within recentFor
 	Hits    auth.Amounts `json:"-"`                 // how often, since the node knows the quota
 	Stored  uint64       `json:"-"`                 // bytes in the cluster
 }
 
-// reachedFor is for how long a limit counts as reached.
-const reachedFor = time.Minute
+const reachedFor, recentFor = time.Minute, 10 * time.Second
 
 // Report returns what the clients of a quota use at this node.
 func (b *Book) Report(t *Tab, now time.Time) (r Report) {
@@ -32,7 +32,9 @@ func (b *Book) Report(t *Tab, now time.Time) (r Report) {
 	for i, most := range t.Terms().Limits {
 		l := auth.Limit(i)
 		if most > 0 && now.Sub(t.hitAt[l]) < reachedFor {
-			r.Reached = append(r.Reached, l)
+			if r.Reached = append(r.Reached, l); now.Sub(t.hitAt[l]) < recentFor {
+				r.Recent = append(r.Recent, l)
+			}
 		}
 		if l < rates {
 			if r.Used[l] = uint64(t.buckets[l].recent + 0.5); most > 0 && t.buckets[l].hungry {

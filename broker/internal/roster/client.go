@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // The doors through which a client can come.
@@ -116,9 +117,13 @@ func (c *Client) Remove() bool {
 	c.mu.Unlock()
 	r := c.roster
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	_, there := r.clients[c.key]
 	delete(r.clients, c.key)
+	r.mu.Unlock()
+	if host := c.identity.Remote.Addr(); there && time.Since(c.since) < diagnose.FailureStep && c.door != HTTP {
+		r.ShortLived.Add(diagnose.Failure{Words: c.name,
+			Cause: diagnose.Cause{Kind: diagnose.ShortLived, Protocol: c.door, User: c.identity.Name, Client: host.String()}})
+	}
 	return there
 }
 

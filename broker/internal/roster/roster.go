@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,6 +20,7 @@ type Roster struct {
 	clients map[string]*Client // by key
 
 	Publishers Publishers
+	ShortLived failures.Book // the connections that ended soon after they began
 }
 
 // Disconnected is the last error of a client that an operator disconnects.

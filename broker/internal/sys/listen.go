@@ -8,17 +8,13 @@ import (
 	"time"
 )
 
-// TCP keepalive finds a client that vanished without a word from its kernel, within keepAliveIdle + keepAliveCount*keepAliveInterval. The
-// kernel sends keepalive probes only while nothing is unacknowledged. For the other case see session.vanished.
-const (
-	keepAliveIdle     = 6 * time.Second
-	keepAliveInterval = 3 * time.Second
-	keepAliveCount    = 3
-)
+// KeepAlive finds a client that vanished without a word from its kernel, within 15 seconds. The kernel sends probes
+// only while nothing is unacknowledged. For the other case see TCPState.Unanswered.
+var KeepAlive = net.KeepAliveConfig{Enable: true, Idle: 6 * time.Second, Interval: 3 * time.Second, Count: 3}
 
 // ListenTCP binds the address.
 func ListenTCP(address string) (*net.TCPListener, error) {
-	lc := net.ListenConfig{Control: limitKernelBuffer, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount}}
+	lc := net.ListenConfig{Control: limitKernelBuffer, KeepAliveConfig: KeepAlive}
 	lc.SetMultipathTCP(false) // Multipath TCP does not know the option of limitKernelBuffer
 	l, err := lc.Listen(context.Background(), "tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -2,12 +2,12 @@ package native
 
 import (
 	"fmt"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,10 +19,6 @@ const (
 	slowestFrame = 3 << 10
 	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
 	leastTaken = 64 << 10
-	// vanishedAfter is how long a client's kernel may be silent while the node's kernel sends it unacknowledged data again.
-	vanishedAfter = 10 * time.Second
-	// vanishedEvery is how often the node asks its kernel about a silent client, as that is a system call.
-	vanishedEvery = 3 * time.Second
 )
 
 // progress is what checkDeadlines remembers about a session.
@@ -33,6 +29,7 @@ type progress struct {
 	takenAt     time.Time // zero while nothing waits
 	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
 	kernelAsked time.Time // when vanished last asked the kernel
+	link        failures.Link
 
 	reported      int64     // of written, the bytes that the client says it has received
 	writtenBefore int64     // written at the time of unanswered
@@ -60,7 +57,7 @@ func (s *session) checkDeadlines(now time.Time) {
 	switch {
 	case s.state == stateShut && silent > lingering, s.state >= stateClosing && silent > cfg.DrainTimeout:
 		s.hangUp()
-	case s.vanished(now, silent):
+	case s.vanished(now):
 		s.drop(env.ClosedVanished, "connection closed: the client has vanished")
 	case s.stuck(now, cfg.SlowConsumerTimeout):
 		s.drop(env.ClosedConsumer, "connection closed: the client does not read what is sent to it")
@@ -115,13 +112,13 @@ func (s *session) tookNothing() bool {
 	return idles
 }
 
-// vanished asks the kernel from time to time whether the kernel of a silent client still answers.
-func (s *session) vanished(now time.Time, silent time.Duration) bool {
-	if silent < vanishedAfter || now.Sub(s.progress.kernelAsked) < vanishedEvery {
+// vanished asks the kernel from time to time whether the kernel of the client still answers.
+func (s *session) vanished(now time.Time) bool {
+	if now.Sub(s.progress.kernelAsked) < failures.CheckLinkEvery {
 		return false
 	}
 	s.progress.kernelAsked = now
-	return sys.Unanswered(s.conn.Fd()) > vanishedAfter
+	return s.server.Failures.CheckLink(&s.progress.link, &s.identity, sys.TCPStateOf(s.conn.Fd()))
 }
 
 // timeOut ends the connection with an error that the client can read.
@@ -133,9 +130,7 @@ func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
 // drop ends the connection without an error, as the client does not read.
 func (s *session) drop(why env.CloseReason, say string) {
 	s.countClosure(why)
-	if why == env.ClosedVanished {
-		s.server.Failures.ConnectionEnded(&s.identity, syscall.ETIMEDOUT)
-	} else {
+	if why != env.ClosedVanished {
 		s.countRefusal(diagnose.ReasonSlowReader, say)
 	}
 	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))

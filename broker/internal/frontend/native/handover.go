@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
@@ -26,6 +27,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	}
 	nc, err := duplicate(c)
 	if err != nil {
+		srv.port.CountUnserved(c.RemoteAddr(), err)
 		return nil, err
 	}
 	remote := net.Addr(&net.TCPAddr{})
@@ -66,7 +68,9 @@ func (s *session) handOver(h *port.Handoff) {
 // foreign ends a connection that speaks no protocol of this port. A client that begins with TLS learns that the node has none.
 func (s *session) foreign(b []byte) {
 	if b[0] == 0x16 && s.secured == nil { // the first record of a TLS handshake
-		s.log.Info("a client wants TLS, and this node has no certificates")
+		const why = "a client wants TLS, and this node has no certificates"
+		s.log.Info(why)
+		s.server.Failures.Add(failures.Refusal("", &s.identity, "", wire.CodeUnsupported.String(), why))
 		s.write(port.NoTLS())
 	} else {
 		s.log.Info("neither a Tidewire client nor HTTP", zap.String("first", sniff.Printable(b)), zap.Int("bytes", len(b)))

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -106,12 +107,15 @@ func (p *producer) flushAck() {
 
 // refuse answers the batch that begins at sequence with an error. The producer stays open.
 func (p *producer) refuse(sequence uint64, err error) {
-	if answer, are := engine.Duplicates(err); are {
+	if answer, are := p.Duplicates(err); are {
 		answer.Sequence = sequence
 		p.session.out = answer.AppendTo(p.session.output(), p.corr)
 		return
 	}
 	we := *p.session.wireError(err)
+	if we.Code == wire.CodeWrongOffset || we.Code == wire.CodeKeyChanged { // all front ends send their conditions this way
+		p.CountUnstored(diagnose.Conflict, 1)
+	}
 	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
 		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
 	}

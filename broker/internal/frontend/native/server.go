@@ -151,6 +151,7 @@ func (srv *Server) Take(c net.Conn, from port.Entrant) error {
 	}
 	_, err := srv.gnet.EnrollContext(c, e)
 	if !e.opened {
+		srv.port.CountUnserved(c.RemoteAddr(), err)
 		srv.Connections.Add(-1)
 	}
 	return err

@@ -419,7 +419,9 @@ func (s *session) closed(err error) {
 	s.leaveReserve()
 	s.endConversations()
 	if err != nil {
-		s.server.Failures.ConnectionEnded(&s.identity, err)
+		if s.client != nil {
+			s.server.Failures.ClientEnded(&s.identity, err)
+		}
 		s.log.Debug("client disconnected", zap.Error(err))
 	}
 }

@@ -112,8 +112,8 @@ func (c *conn) read() {
 		}
 		n, err := c.socket.Read(buf[have:])
 		if err != nil {
-			if c.route == nil && !c.inside {
-				c.server.failures.ConnectionEnded(&c.identity, err)
+			if c.client != nil {
+				c.server.failures.ClientEnded(&c.identity, err)
 			}
 			return
 		}

@@ -47,6 +47,7 @@ type consumer struct {
 	waiting    []*pull
 	push       push
 	used       time.Time // when somebody last used it
+	limited    time.Time // see noteAckLimit
 	progress   progress
 	advisories []advisory
 	over       bool
@@ -245,6 +246,7 @@ func (k *consumer) noteUse() {
 		use.Used = now
 	}
 	k.use.Store(use)
+	k.noteAckLimit(now)
 }
 
 // nextTime returns when the consumer has to do something, if nothing happens before.

@@ -3,6 +3,8 @@ package nats
 import (
 	"errors"
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
@@ -50,4 +52,19 @@ func (k *consumer) giveUp(e *jsapi.Event, why string, then func()) {
 		k.failed(diagnose.Dropped, why)
 	}
 	k.announce(e, then)
+}
+
+// refuse ends a pull request that exceeds a limit of the consumer. Most clients retry without telling the application.
+func (k *consumer) refuse(p *pull, status string) {
+	p.conn.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s: %s. Change the request, or raise that limit of the consumer.",
+		importnames.ConsumerName(k.stream.log.Stream().Name, k.name), status))
+	p.end(status)
+}
+
+// noteAckLimit tells the findings, at most once a second, that max_ack_pending holds records back.
+func (k *consumer) noteAckLimit(now time.Time) {
+	if k.ledger.Full() && now.Sub(k.limited) >= time.Second {
+		k.limited = now
+		k.failed(diagnose.AckLimit, strconv.Itoa(k.config.MaxAckPending))
+	}
 }

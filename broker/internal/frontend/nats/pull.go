@@ -78,11 +78,11 @@ func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
 	k.ownAccounts(p.conn.identity.Name)
 	switch refusal := k.config.Refuses(r); {
 	case refusal != "":
-		p.end(refusal)
+		k.refuse(p, refusal)
 	case len(k.waiting) >= k.config.MaxWaiting && !k.forget():
-		p.end("409 Exceeded MaxWaiting")
+		k.refuse(p, "409 Exceeded MaxWaiting")
 	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
-		p.end("409 Exceeded MaxWaiting: the node has no memory for more requests")
+		k.refuse(p, "409 Exceeded MaxWaiting: the node has no memory for more requests")
 	default:
 		k.waiting = append(k.waiting, p)
 	}

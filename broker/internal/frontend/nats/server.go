@@ -85,6 +85,7 @@ type Secured func() (net.Conn, auth.Identity, error)
 // the server; it is nil in a node without TLS.
 func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
+	s.failures.WatchLink(socket, id)
 	c.news.side = s.self.SideOf(socket)
 	c.news.told = s.addresses(false)[c.news.side]
 	info := c.info(secure != nil, c.news.told, false)

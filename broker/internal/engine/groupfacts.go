@@ -1,0 +1,52 @@
+package engine
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// GroupFacts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
+func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
+	_ = en.coordinate(func(t *tenure, now time.Time) error {
+		for name := range t.Names() {
+			for _, key := range t.Keys(name) {
+				g := diagnose.KafkaGroup{Name: name, Streams: slices.Sorted(maps.Values(en.idsOf(slices.Collect(t.Topics(key)))))}
+				if m, began, deadline := t.Awaited(key); m != nil {
+					g.Awaited, g.Waited, g.Left = failures.Shown(nameMember(m)), now.Sub(began), max(deadline.Sub(now), 0)
+				}
+				if len(g.Streams) > 0 {
+					all = append(all, g)
+				}
+			}
+		}
+		return nil
+	})
+	slices.SortFunc(all, func(a, b diagnose.KafkaGroup) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+func nameMember(m *coordinator.JoinRequest) string {
+	return cmp.Or(m.Instance, m.ClientID) + " at " + strings.TrimPrefix(m.Host, "/")
+}
+
+// countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so it counts under
+// the first of its topics, which decides who sees it.
+func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason string) {
+	f := failures.Exit(0, name, nameMember(m), reason)
+	for _, topic := range m.Topics {
+		if st := en.Catalog.State().Stream(topic); st != nil {
+			f.Stream = st.ID
+			break
+		}
+	}
+	f.Protocol = roster.Kafka
+	en.Failures.Add(f)
+}

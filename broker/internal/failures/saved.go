@@ -1,0 +1,66 @@
+package failures
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// saved is the count of the records that a queue has dropped or dead-lettered. It has no error of a worker, because an
+// erasure must remove each text that may quote a record.
+type saved struct {
+	diagnose.Cause
+	Total      uint64    `json:"total"`
+	Stored     int64     `json:"stored,omitempty"`
+	Last       time.Time `json:"last"`
+	Terminated bool      `json:"terminated,omitempty"`
+}
+
+var savedKinds = []string{diagnose.Dropped, diagnose.DeadLettered}
+
+// Save returns, as JSON, the counts that a restart must not forget; nil if there are none.
+func (b *Book) Save() []byte {
+	var all []saved
+	b.mu.Lock()
+	for _, kind := range savedKinds {
+		if b.kinds[kind] == nil {
+			continue
+		}
+		for place := b.kinds[kind].Back(); place != nil; place = place.Prev() {
+			e := place.Value.(*entry)
+			all = append(all, saved{e.Cause, e.Total, e.Stored, e.last, e.Words == diagnose.Terminated})
+		}
+	}
+	b.mu.Unlock()
+	if all == nil {
+		return nil
+	}
+	text, _ := json.Marshal(all) // fails only after the year 9999
+	return text
+}
+
+// Restore adds the result of Save. It ignores a text that it cannot read. The metrics do not change.
+func (b *Book) Restore(text []byte) {
+	var all []saved
+	if json.Unmarshal(text, &all) != nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, s := range all {
+		if !slices.Contains(savedKinds, s.Kind) {
+			continue
+		}
+		if e := b.entryLocked(s.Cause, time.Now().Add(-max(time.Since(s.Last), 0))); e != nil {
+			if e.Total, e.Stored = e.Total+s.Total, earliest(e.Stored, s.Stored); s.Terminated {
+				e.Words = diagnose.Terminated
+			}
+		}
+	}
+}
+
+// earliest returns the earlier of two times, of which 0 is not known.
+func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }

@@ -1,0 +1,134 @@
+package diagnose
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// MostHosts is how many hosts of clients a node reports.
+const MostHosts = 1000
+
+const (
+	// So many short connections of a client in 30 seconds get a note, or a warning.
+	someShortLived, manyShortLived = 40, 60
+	// resetSteps is in how many steps of resetPeriod a host must have resets. A cron job that is killed has fewer.
+	resetSteps, resetPeriod = 4, 2 * time.Minute
+)
+
+// lostHosts returns the hosts whose connections to a node timed out at least so long ago, and have not come back. A host
+// may just be off, so it counts only if it reaches other nodes, or if the node has lost several and has no client left.
+func (s *Snapshot) lostHosts(n *Node, ago time.Duration) (hosts []string) {
+	lost := tallies([]*Node{n}, ClientLost, func(c Cause) Cause { return c })
+	for _, t := range lost {
+		connected := func(n *Node) bool { return slices.Contains(n.Hosts, t.Host) }
+		if t.Ago < ago || connected(n) || len(n.Hosts) == MostHosts || n.lostPeerAround(t.Ago) {
+			continue
+		}
+		if len(n.Hosts) == 0 && len(lost) > 1 || slices.ContainsFunc(s.Nodes, connected) {
+			hosts = append(hosts, t.Client)
+		}
+	}
+	return hosts
+}
+
+// examineLostClients finds the nodes that have lost hosts.
+func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
+	var ids []uint64
+	var hosts []string
+	for _, n := range nodes {
+		if lost := s.lostHosts(n, leastPause); len(lost) > 0 {
+			ids, hosts = append(ids, n.Id), append(hosts, lost...)
+		}
+	}
+	if slices.Sort(hosts); len(ids) > 0 {
+		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
+			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
+		})
+		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s have timed out, and have not come back.",
+			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
+			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").
+			do("Check that these hosts run, and the routes and firewalls between them and the nodes.")
+	}
+}
+
+// lostPeerAround reports whether the node has lost a connection to another one about so long ago, or since.
+func (n *Node) lostPeerAround(ago time.Duration) bool {
+	return slices.ContainsFunc(n.Failures, func(f Failure) bool { return f.Kind == LinkLost && f.Ago < ago+leastPause })
+}
+
+// slowLinks returns the hosts whose connections have been lossy or congested in each of the last three complete steps.
+func slowLinks(nodes []*Node) []*tally {
+	return slices.DeleteFunc(tallies(nodes, ClientSlow, func(c Cause) Cause { return c }), func(t *tally) bool {
+		return len(t.Counts) <= repeatedSteps || slices.Contains(t.Counts[1:repeatedSteps+1], 0)
+	})
+}
+
+func hostsOf(all []*tally) (nodes []uint64, hosts []string) {
+	for _, t := range all {
+		nodes, hosts = append(nodes, t.nodes...), append(hosts, t.Client)
+	}
+	slices.Sort(nodes)
+	slices.Sort(hosts)
+	return slices.Compact(nodes), hosts
+}
+
+// examineClientLinks finds clients with a bad network, unless found has one of a node.
+func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
+	if found.has("network-slow", "node-cut-off", "node-flapping") {
+		return
+	}
+	// The connections of one outage can time out in repeatedSteps.
+	breaking := slices.DeleteFunc(tallies(nodes, ClientLost, func(c Cause) Cause { return c }), func(t *tally) bool {
+		return !t.continues() || len(t.Counts)-t.steps()[0] <= repeatedSteps
+	})
+	if ids, hosts := hostsOf(breaking); len(ids) > 0 && !found.has("clients-lost") {
+		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s keep timing out.",
+			namesOfNodes(ids), prose.SomeNames(hosts)).because("The clients reconnect, but their requests wait each time.").
+			do("Check the network of these hosts: outages, its MTU, and a firewall, NAT or load balancer that forgets connections.")
+	}
+	slow := slowLinks(nodes)
+	if ids, hosts := hostsOf(slow); len(ids) > 0 {
+		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
+			namesOfNodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
+			do("Check the route to these hosts, and whether their link is full. See who reads most:", "client", "ls", "--sort", "read-bytes").
+			nameBusiest(s.Node(ids[0]))
+	}
+}
+
+// examineChurn finds clients that keep opening connections.
+func (s *Snapshot) examineChurn(found *Findings) {
+	all := slices.DeleteFunc(tallies(s.Nodes, ShortLived, func(c Cause) Cause { return c }), func(t *tally) bool {
+		return !t.continues() || t.within(leastPause) < someShortLived
+	})
+	if len(all) == 0 {
+		s.examineResets(found)
+		return
+	}
+	t := slices.MaxFunc(all, func(a, b *tally) int { return cmp.Compare(a.within(leastPause), b.within(leastPause)) })
+	f := found.add(levelWarning, "client-reconnects", "cluster", "The %s has opened and closed %s in 30 seconds.",
+		Sender{t.Protocol, t.Words, t.User, t.Client}, prose.Plural(t.within(leastPause), "connection")).
+		because("Each one costs round trips and CPU time, and new connections of other clients wait for it.").
+		do("Have the application keep one client instead of creating one for each request, or look in its log why it reconnects.")
+	if t.within(leastPause) < manyShortLived {
+		f.Level = levelNote
+	}
+	if len(all) > 1 {
+		f.because("%s the same.", prose.Numbered(len(all)-1, "other client does", "other clients do"))
+	}
+}
+
+// examineResets finds hosts whose connections keep being reset, unless a failing node or network explains that.
+func (s *Snapshot) examineResets(found *Findings) {
+	ids, hosts := hostsOf(slices.DeleteFunc(tallies(s.Nodes, ClientReset, func(c Cause) Cause { return c }), func(t *tally) bool {
+		return !t.repeats(resetSteps) || time.Duration(t.steps()[resetSteps-1])*FailureStep >= resetPeriod
+	}))
+	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
+		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending with a TCP reset.",
+			namesOfNodes(ids), prose.SomeNames(hosts)).
+			because("A firewall, NAT or load balancer cuts them, or the clients crash or give up.").
+			do("Check the timeouts of the devices between them, and the logs of the clients.")
+	}
+}

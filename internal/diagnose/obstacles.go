@@ -1,0 +1,99 @@
+package diagnose
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// explainObstacles adds to a finding about a consumer's progress what holds it up, other than its own code.
+func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
+	if t := s.refusalOf(c); t != nil {
+		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), t.Words)
+		f.Do, f.refusal = nil, t.Words
+		f.do("Correct that, and restart the client if it has given up. See its members:", "consumer", "show", c.Name)
+		return
+	}
+	if t := &s.failuresOf(c).ackLimit; t.recent() && f.Kind != "consumer-absent" {
+		f.because("It is at its max_ack_pending of %s unacked records, so it gets a new record only after an ack. More workers do not help.", t.Words)
+		if f.Kind == "consumer-behind" {
+			f.Do = nil
+		}
+		f.do("Check that its workers ack each record. If they do, raise max_ack_pending.")
+	}
+	if f.Kind != "consumer-behind" {
+		return
+	}
+	if t := &s.failuresOf(c).rewound; t.Total > 0 {
+		f.because("A seek or a commit moved its offsets back %s ago, so it gets old records again.", prose.Roughly(t.Ago)).
+			do("If that was not intended, the audit log says which operator or tool has moved them.")
+	}
+	if t := &s.failuresOf(c).redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
+		f.Do = nil
+		f.because("Redeliveries take part of its workers' time.").do("Remove the cause of the redeliveries first.")
+	}
+	for _, r := range s.reached() {
+		if r.Now && strings.HasPrefix(r.Limit, "read_") {
+			f.because("If it reads as %s, the quota %s throttles it.", r.Who, r.Limit)
+		}
+	}
+	if _, hosts := hostsOf(slowLinks(s.Nodes)); len(hosts) > 0 {
+		f.because("If it runs at %s, its slow network holds it up.", prose.SomeNames(hosts))
+	}
+}
+
+// recent reports whether a NATS consumer has noted its state since it last had to: it wakes at least once a minute.
+func (t *tally) recent() bool { return t.Total > 0 && t.Ago <= time.Minute+time.Second }
+
+// refusalOf returns a refusal that names a consumer, and continues or came when the consumer stopped; otherwise nil.
+func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
+	idle := c.MostIdle.GetIdle().AsDuration()
+	for _, t := range s.refusals() {
+		stopped := len(c.Members) == 0 && t.Ago < idle+leastPause
+		if t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String() && t.names(c.Name) && (stopped || t.continues()) {
+			return t
+		}
+	}
+	return nil
+}
+
+var consumerInText = regexp.MustCompile(`(?:group|consumer|queue) "?([^\s",:]*[^\s",:.])`)
+
+// names reports whether the last error is about a consumer.
+func (t *tally) names(consumer string) bool {
+	return strings.Contains(t.Words, consumer) &&
+		slices.ContainsFunc(consumerInText.FindAllStringSubmatch(t.Words, -1), func(m []string) bool { return m[1] == consumer })
+}
+
+// explainUnread explains a group that works, except in partitions that no member owns.
+func explainUnread(f *Finding, c *adminv1.Consumer) {
+	var unread []string
+	since := " It is still at offset 0 there, as in added partitions."
+	for _, p := range c.PartitionStates {
+		if p.Owner == "" && p.Idle.AsDuration() >= ShortStall {
+			if unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition)); p.Position > 0 {
+				since = ""
+			}
+		}
+	}
+	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
+		do("Check that its clients still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
+			"partitions that they assign. See all partitions:", "consumer", "show", c.Name)
+}
+
+// leftBehind reports whether the last member of a group has left other groups of the same stream, at different times.
+func (s *Snapshot) leftBehind(c *adminv1.Consumer) bool {
+	own, steps := &s.failuresOf(c).exits, make(map[time.Duration]bool)
+	for _, other := range s.failing() {
+		if t := &other.exits; t.Words == own.Words && t.Stream == own.Stream && len(t.steps()) == 1 {
+			steps[t.Ago/FailureStep] = true
+		}
+	}
+	return len(steps) >= repeatedSteps
+}

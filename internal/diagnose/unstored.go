@@ -1,0 +1,44 @@
+package diagnose
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+const (
+	// Retries cause a few duplicates and conflicts: so many in a minute, or this part of the stored records.
+	fewUnstored, manyUnstored = 10, 0.2
+	// manyConflicts is more in a minute than some clients cause that wait for a lock.
+	manyConflicts = 300
+)
+
+// examineUnstored finds streams that keep leaving out many records because of their message ids or conditions.
+func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
+	byStream := func(c Cause) Cause { return c }
+	for _, t := range append(tallies(s.Nodes, Deduplicated, byStream), tallies(s.Nodes, Conflict, byStream)...) {
+		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
+		if i < 0 || !t.continues() {
+			continue
+		}
+		st := streams[i]
+		count, rate := float64(t.within(time.Minute)), st.Activity.PublishedRecords
+		switch stored := rate * time.Minute.Seconds(); {
+		case count < max(fewUnstored, manyUnstored*stored):
+		case t.Kind == Deduplicated:
+			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.", st.Name,
+				prose.Plural(t.within(FailureWindow), "record"), t.period()).
+				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.", prose.Rate(rate)).
+				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:", "client", "ls", "--stream", st.Name)
+		default:
+			f := found.add(levelNote, "stream-conflicts", st.About(), "Stream %s has refused %s %s.", st.Name,
+				prose.Numbered(t.within(FailureWindow), "conditional publish", "conditional publishes"), t.period()).
+				because("Their expected offset, sequence or revision was not the latest. It stores %s.", prose.Rate(rate)).
+				do("Look for writers that compete for one key, or that retry without reading again:", "client", "ls", "--stream", st.Name)
+			if count >= max(manyConflicts, stored/2) {
+				f.Level = levelWarning
+			}
+		}
+	}
+}
