@@ -93,7 +93,7 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 	if ids, hosts := hostsOf(slow); len(ids) > 0 {
 		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
 			namesOfNodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
-			do("Check the route to these hosts, and whether their link is full. See who reads most:", "client", "ls", "--sort", "read-bytes").
+			do("Check the route to these hosts, and whether their link is full. See which clients read most:", "client", "ls", "--sort", "read-bytes").
 			nameBusiest(s.Node(ids[0]))
 	}
 }
@@ -104,7 +104,6 @@ func (s *Snapshot) examineChurn(found *Findings) {
 		return !t.continues() || t.within(leastPause) < someShortLived
 	})
 	if len(all) == 0 {
-		s.examineResets(found)
 		return
 	}
 	t := slices.MaxFunc(all, func(a, b *tally) int { return cmp.Compare(a.within(leastPause), b.within(leastPause)) })
@@ -128,7 +127,7 @@ func (s *Snapshot) examineResets(found *Findings) {
 	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
 		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending with a TCP reset.",
 			namesOfNodes(ids), prose.SomeNames(hosts)).
-			because("A firewall, NAT or load balancer cuts them, or the clients crash or give up.").
+			because("A firewall, NAT or load balancer resets them, or the clients crash or time out.").
 			do("Check the timeouts of the devices between them, and the logs of the clients.")
 	}
 }

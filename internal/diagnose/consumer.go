@@ -85,8 +85,8 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	var own Findings
-	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineRebalance(&own, c.Name) {
-		if s.examineProgress(&own, c); len(own) > 0 {
+	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineRebalance(&own, c) {
+		if s.examineProgress(&own, c); len(own) > 0 && !own.has("consumer-paused") {
 			s.explainObstacles(&own[0], c)
 		}
 	}
@@ -160,7 +160,8 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 		if f.because("%s", failures.exits.lastExit()); s.leftBehind(c) {
 			f.Do = nil
 			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
-				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls")
+				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls").
+				do("If these are different applications, start them again.")
 		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
 		s.adviseSkip(f, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
@@ -260,11 +261,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
-		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && (s.avoided(st, n) > 0 || len(s.lostHosts(n, 0)) > 0) {
+		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
 			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
 			return
 		}
 	}
+	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
 	case failures.replaced.continues():
@@ -281,25 +283,28 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			offset, failures.exits.lastExit())
 	case len(c.Members) == 0:
 		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
+	case c.Queue == nil && p.Owner != "" && len(stuck) > 1 && c.Speed == 0:
+		f.because("Its members are connected, but commit in none of its %d partitions with a backlog, so they do not commit at all, or hang. "+
+			"Each rebalance or restart delivers that backlog again.", len(stuck)).
+			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
+			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
+		return
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case c.Queue == nil && c.Speed > 0:
 		explainUnread(f, c)
 		return
-	case failures.ackLimit.recent():
+	case failures.atAckLimit(c):
 	case p.InFlight > 0 || p.Waiting > 0:
 		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 	default:
 		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
-	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
 	if len(stuck) > 1 {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
-	if c.Queue == nil && len(stuck) > 1 && !s.failuresOf(c).exitsWithin(p.Idle.AsDuration()) { // no record is suspect
-		f.do("If it processes records, make it commit them: check enable.auto.commit and its interval, or its own commit calls.")
-	} else if c.Queue == nil {
+	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
 		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }

@@ -32,6 +32,8 @@ const (
 	Rewound     = "rewound"      // the offset of a consumer has moved far back in a partition
 	ClientReset = "client_reset" // a connection has ended with a TCP reset; Cause.Client is the host
 	ClientSlow  = "client_slow"  // a connection is lossy or congested; Cause.Client is the host
+	Matched     = "matched"      // a sampled record matches the filter of a consumer
+	Unmatched   = "unmatched"    // it matches none; Failure.Words is its subject
 	ShortLived  = "short_lived"  // a connection has ended within FailureStep; Cause.Client is the host
 )
 

@@ -1,12 +1,12 @@
 package diagnose
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // KafkaGroup is a Kafka consumer group with members, as its coordinator sees it.
@@ -32,50 +32,70 @@ func (s *Snapshot) kafkaGroups() []KafkaGroup {
 	return nil
 }
 
-// examineRebalance adds a group whose rebalance waits for a member, and reports whether it has.
-func (s *Snapshot) examineRebalance(found *Findings, name string) bool {
-	all := s.kafkaGroups()
-	i, _ := slices.BinarySearchFunc(all, name, func(g KafkaGroup, name string) int { return cmp.Compare(g.Name, name) })
-	for ; i < len(all) && all[i].Name == name; i++ {
-		if g := &all[i]; g.Waited >= ShortStall-WatchEvery {
-			found.add(LevelProblem, "consumer-stuck", KindConsumer+" "+name,
-				"Consumer group %s is stuck: its rebalance has waited %s for member %s.", name, prose.Roughly(g.Waited), g.Awaited).
-				because("That member hangs, works on a long batch, or has died. The group waits until its session times out, "+
-					"and at most %s longer (max.poll.interval.ms).", prose.Roughly(g.Left)).
-				do("Look at that member, and restart it if it hangs. Lower session.timeout.ms and max.poll.interval.ms to shorten such waits.")
+// is reports whether a consumer has the offsets of the group. Other teams may use the same name.
+func (g *KafkaGroup) is(c *adminv1.Consumer) bool {
+	return c != nil && c.Name == g.Name && c.Queue == nil &&
+		slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return slices.Contains(g.Streams, p.StreamId) })
+}
+
+func (g *KafkaGroup) waitsLong() bool { return g.Waited >= ShortStall-WatchEvery }
+
+// examineRebalance adds a consumer that is stuck because a rebalance waits for a member, and reports whether it has.
+func (s *Snapshot) examineRebalance(found *Findings, c *adminv1.Consumer) bool {
+	if c.MostIdle.GetIdle().AsDuration() < ShortStall || len(c.Members) == 0 {
+		return false
+	}
+	for _, g := range s.kafkaGroups() {
+		if g.waitsLong() && g.is(c) {
+			g.explainWait(found)
 			return true
 		}
 	}
 	return false
 }
 
-// examineUncommitted finds Kafka groups before their first commit. No partition knows such a group.
-func (s *Snapshot) examineUncommitted(found *Findings) {
-	if s.Unanswered {
-		return
-	}
-	known, busy := make(map[string]bool), make(map[uint64]bool)
+func (g *KafkaGroup) explainWait(found *Findings) {
+	found.add(LevelProblem, "consumer-stuck", KindConsumer+" "+g.Name,
+		"Consumer group %s is stuck: its rebalance has waited %s for member %s.", g.Name, prose.Roughly(g.Waited), g.Awaited).
+		because("That member hangs, works on a long batch, or has died. The group waits until its session times out, "+
+			"and at most %s longer (max.poll.interval.ms).", prose.Roughly(g.Left)).
+		do("Look at that member, and restart it if it hangs. Lower session.timeout.ms and max.poll.interval.ms to shorten such waits.")
+}
+
+func (s *Snapshot) consumersByName() map[string]*adminv1.Consumer {
+	named := make(map[string]*adminv1.Consumer, len(s.Consumers))
 	for _, c := range s.Consumers {
-		known[c.Name] = true
+		named[c.Name] = c
 	}
+	return named
+}
+
+// uncommitted returns the findings about Kafka groups before their first commit. No partition knows such a group.
+func (s *Snapshot) uncommitted() (found Findings) {
+	if s.Unanswered {
+		return nil
+	}
+	known, told, busy := s.consumersByName(), make(map[string]bool), make(map[uint64]bool)
 	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
-		if f := s.failing()[name]; !known[name] && f.exits.Protocol == "kafka" && (f.lost.continues() || f.exits.repeats(churnSteps)) {
-			known[name] = true
-			explainRebalances(found, &f.exits).because("The group has never committed an offset.")
+		if f := s.failing()[name]; known[name] == nil && f.exits.Protocol == "kafka" && (f.lost.continues() || f.exits.repeats(churnSteps)) {
+			told[name] = true
+			explainRebalances(&found, &f.exits).because("The group has never committed an offset.")
 		}
 	}
 	for _, st := range s.Streams {
 		busy[st.Id] = st.Activity.PublishedRecords > 0
 	}
 	for _, g := range s.kafkaGroups() {
-		if known[g.Name] || !slices.ContainsFunc(g.Streams, func(id uint64) bool { return busy[id] }) {
-			continue
-		}
-		if known[g.Name] = true; !s.examineRebalance(found, g.Name) {
+		switch {
+		case told[g.Name], g.is(known[g.Name]), !slices.ContainsFunc(g.Streams, func(id uint64) bool { return busy[id] }):
+		case g.waitsLong():
+			g.explainWait(&found)
+		default:
 			found.add(levelWarning, "consumer-uncommitted", KindConsumer+" "+g.Name,
 				"Consumer group %s has members and its topics get records, but it has no committed offset.", g.Name).after(firstCommit).
 				because("Its members hang or do not commit. After a restart or rebalance they begin at auto.offset.reset, and repeat or skip records.").
 				do("Look in their logs, and check enable.auto.commit. A client that needs no offsets can assign its partitions without a group.")
 		}
 	}
+	return found
 }

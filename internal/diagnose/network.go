@@ -21,11 +21,26 @@ type RoundTrip struct {
 	Mean  time.Duration `json:"mean"`
 }
 
+// LongPause is far longer than the period of a CPU quota.
+const LongPause = 500 * time.Millisecond
+
+// Pauses are the times in about the last minute in which a process did not run for at least LongPause.
+type Pauses struct {
+	Count   int           `json:"count,omitempty"`
+	Longest time.Duration `json:"longest,omitempty"`
+}
+
 // examineDelays finds a node that lacks CPU time, or else one whose network is slow to all other nodes.
 func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	var f *Finding
 	best, others, _ := s.roundTrips(n.Id)
 	switch {
+	case n.Lateness >= starvedLateness && n.Pauses.Count >= repeatedSteps:
+		f = found.add(levelWarning, "cpu-slow", n.About(), "The process of node %d keeps pausing.", n.Id).
+			shares(n, "pauses", "The processes of %s keep pausing.").
+			because("It has paused %s in about a minute, once for at least %s. Its partitions wait meanwhile, or elect new leaders.",
+				prose.Plural(n.Pauses.Count, "time"), prose.Span(n.Pauses.Longest)).
+			do("Look for snapshots or migrations of its virtual machine, swapping, a frozen container, and its CPU limit.")
 	case n.Lateness >= starvedLateness:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "Node %d does not get enough CPU time.", n.Id).
 			shares(n, "", "The processes of %s do not get enough CPU time.").
@@ -43,7 +58,9 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	default:
 		return
 	}
-	if f.after(burstPatience); others > 0 && best.Mean >= 4*others && !n.Drained {
+	alone := best.Mean >= 4*others || f.Kind == "cpu-slow" &&
+		!slices.ContainsFunc(s.Nodes, func(o *Node) bool { return o != n && 4*o.Lateness > n.Lateness })
+	if f.after(burstPatience); others > 0 && alone && !n.Drained {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
 }

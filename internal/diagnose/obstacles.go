@@ -16,11 +16,15 @@ import (
 func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	if t := s.refusalOf(c); t != nil {
 		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), t.Words)
+		others := f.Do
 		f.Do, f.refusal = nil, t.Words
-		f.do("Correct that, and restart the client if it has given up. See its members:", "consumer", "show", c.Name)
+		f.do("Correct that, and restart the client if it has given up.")
+		if f.Kind == "consumer-stuck" || f.Kind == "consumer-full" { // the client may be that of another team, with the same name
+			f.Do = append(f.Do, others...)
+		}
 		return
 	}
-	if t := &s.failuresOf(c).ackLimit; t.recent() && f.Kind != "consumer-absent" {
+	if t := &s.failuresOf(c).ackLimit; s.failuresOf(c).atAckLimit(c) && f.Kind != "consumer-absent" {
 		f.because("It is at its max_ack_pending of %s unacked records, so it gets a new record only after an ack. More workers do not help.", t.Words)
 		if f.Kind == "consumer-behind" {
 			f.Do = nil
@@ -48,8 +52,17 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	}
 }
 
-// recent reports whether a NATS consumer has noted its state since it last had to: it wakes at least once a minute.
-func (t *tally) recent() bool { return t.Total > 0 && t.Ago <= time.Minute+time.Second }
+// atAckLimit reports whether a NATS consumer was at its limit just now, or since its last ack.
+func (f *consumerFailures) atAckLimit(c *adminv1.Consumer) bool {
+	return f.ackLimit.Total > 0 && f.ackLimit.Ago < max(FailureStep, c.MostIdle.GetIdle().AsDuration())
+}
+
+// unreached reports whether the members of a consumer seem unable to reach a leader of its stream: publishers avoid the
+// node, or it lost a host soon after the consumer's last commit there.
+func (s *Snapshot) unreached(c *adminv1.Consumer, st *Stream, n *Node) bool {
+	idle := c.MostIdle.GetIdle().AsDuration()
+	return s.avoided(st, n) > 0 || len(s.lostHosts(n, idle-time.Minute)) > len(s.lostHosts(n, idle+FailureStep))
+}
 
 // refusalOf returns a refusal that names a consumer, and continues or came when the consumer stopped; otherwise nil.
 func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
@@ -83,7 +96,7 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 		}
 	}
 	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
-		do("Check that its clients still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
+		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
 			"partitions that they assign. See all partitions:", "consumer", "show", c.Name)
 }
 

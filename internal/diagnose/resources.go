@@ -26,7 +26,7 @@ const leastBusy = 100 << 10
 func (f *Finding) nameBusiest(nodes ...*Node) {
 	for _, n := range nodes {
 		if c := n.Load.Busiest; c.Publishes+c.Reads >= leastBusy {
-			f.because("Most client traffic of node %d is that of the %s, which publishes %s/s and reads %s/s there.", n.Id, c.Sender,
+			f.because("Most client traffic of node %d comes from the %s, which publishes %s/s and reads %s/s there.", n.Id, c.Sender,
 				prose.Size(uint64(c.Publishes)), prose.Size(uint64(c.Reads))).
 				do("If that client is the cause, slow it down or give it a quota.")
 			return

@@ -79,7 +79,8 @@ type NodeFacts struct {
 
 	Load       ConnectionLoad
 	NoInodes   bool
-	Lateness   time.Duration        // of its timers, on average in the last minute
+	Lateness   time.Duration // of its timers, on average in the last minute
+	Pauses     Pauses
 	RoundTrips map[uint64]RoundTrip // by the other node
 
 	CatalogUnheard []uint64 // Replica.Unheard of its replica of the catalog

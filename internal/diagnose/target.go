@@ -47,6 +47,12 @@ func (s *Snapshot) Targets() (all []Target) {
 	for _, c := range s.Consumers {
 		all = append(all, Target{KindConsumer, c.Name})
 	}
+	known, groups := s.consumersByName(), s.kafkaGroups()
+	for i, g := range groups {
+		if known[g.Name] == nil && !s.Unanswered && (i == 0 || groups[i-1].Name != g.Name) {
+			all = append(all, Target{KindConsumer, g.Name})
+		}
+	}
 	for _, n := range s.Nodes {
 		all = append(all, Target{KindNode, strconv.FormatUint(n.Id, 10)})
 	}

@@ -34,6 +34,9 @@ func (s *Snapshot) examine(t Target) *Report {
 			s.examineConsumer(found, s.Consumers[i])
 			s.examineMembers(found, s.Consumers[i])
 			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
+		} else if slices.Contains(s.Targets(), t) {
+			r.State = "a Kafka group with members; no committed offset is known"
+			*found = append(*found, slices.DeleteFunc(s.uncommitted(), func(f Finding) bool { return f.About != r.About })...)
 		}
 	case KindNode:
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.About() == t.String() }); i >= 0 {
@@ -69,9 +72,11 @@ func (s *Snapshot) whyCluster(r *Report) {
 	examineMoves(&r.Findings, s.Streams)
 	s.examineCopying(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
-	s.examineUncommitted(&r.Findings)
+	r.Findings = append(r.Findings, s.uncommitted()...)
 	s.examineChurn(&r.Findings)
+	s.examineResets(&r.Findings)
 	s.examineUnstored(&r.Findings, s.Streams)
+	s.examineUnmatched(&r.Findings, s.Streams)
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
@@ -172,6 +177,7 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 	s.examineNodeFailures(found, nodes)
 	s.examineReplication(found, streams)
 	s.examineUnstored(found, streams)
+	s.examineUnmatched(found, streams)
 	for _, st := range streams {
 		s.examineStream(found, st, true)
 		examineArrivals(found, st)

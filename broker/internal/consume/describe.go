@@ -101,6 +101,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	cs.idle.use(time.Now(), r.InUse...)
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
+	forSamples := int64(sampleBytes)
 	if r.Change != nil {
 		budget = previewBytes
 	} else if r.Routine {
@@ -130,7 +131,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
 		Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
 		Of(p).pace.addProgress(states, time.Now())
-		Of(p).lookAtLeft(states, &forOldest)
+		if Of(p).lookAtLeft(states, &forOldest); r.Watched {
+			Of(p).sampleMatch(states, &forSamples)
+		}
 		all = append(append(all, states...), idle...)
 	}
 	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.Partition == nil { // an operator has dealt with them

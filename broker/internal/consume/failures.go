@@ -83,7 +83,7 @@ func (cs *Consumers) forgetDeadLetters(r *admin.Redrive) {
 	})
 }
 
-// farBack is more records than commits that overtake each other move an offset back.
+// farBack exceeds the rewind that reordered commits cause, in records.
 const farBack = 100
 
 // countRewind tells the findings if the offset of a consumer moves far back.

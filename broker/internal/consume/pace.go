@@ -2,6 +2,7 @@ package consume
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -11,6 +12,8 @@ import (
 type pace struct {
 	mu      sync.Mutex
 	samples []paceSample // the oldest first
+
+	sampled atomic.Uint64 // the high watermark at the last sampleMatch
 }
 
 // paceSample has the counters of the consumers at one time.

@@ -15,20 +15,23 @@ import (
 
 // GroupFacts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
 func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
+	var topics [][]string
 	_ = en.coordinate(func(t *tenure, now time.Time) error {
 		for name := range t.Names() {
 			for _, key := range t.Keys(name) {
-				g := diagnose.KafkaGroup{Name: name, Streams: slices.Sorted(maps.Values(en.idsOf(slices.Collect(t.Topics(key)))))}
+				g := diagnose.KafkaGroup{Name: name}
 				if m, began, deadline := t.Awaited(key); m != nil {
 					g.Awaited, g.Waited, g.Left = failures.Shown(nameMember(m)), now.Sub(began), max(deadline.Sub(now), 0)
 				}
-				if len(g.Streams) > 0 {
-					all = append(all, g)
-				}
+				all, topics = append(all, g), append(topics, slices.Collect(t.Topics(key)))
 			}
 		}
 		return nil
 	})
+	for i := range all {
+		all[i].Streams = slices.Collect(maps.Values(en.idsOf(topics[i])))
+	}
+	all = slices.DeleteFunc(all, func(g diagnose.KafkaGroup) bool { return len(g.Streams) == 0 })
 	slices.SortFunc(all, func(a, b diagnose.KafkaGroup) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }

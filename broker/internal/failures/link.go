@@ -37,10 +37,10 @@ func (b *Book) ConnectionEnded(id *auth.Identity, err error) {
 	}
 }
 
-// ClientEnded is ConnectionEnded for a client that has said who it is. It also counts a reset. Before that, a reset may
-// be the normal end of a health check.
-func (b *Book) ClientEnded(id *auth.Identity, err error) {
-	if b.ConnectionEnded(id, err); errors.Is(err, syscall.ECONNRESET) {
+// ClientEnded is ConnectionEnded for a native, Kafka or NATS connection that began at since. It also counts a reset,
+// unless that comes early: health checks and short commands often end so.
+func (b *Book) ClientEnded(id *auth.Identity, since time.Time, err error) {
+	if b.ConnectionEnded(id, err); errors.Is(err, syscall.ECONNRESET) && time.Since(since) >= 3*time.Second {
 		b.Add(ofHost(diagnose.ClientReset, id.Remote.Addr(), ""))
 	}
 }

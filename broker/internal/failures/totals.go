@@ -26,7 +26,8 @@ type totals struct {
 
 func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
 	switch c.Kind {
-	case diagnose.AckLimit, diagnose.ClientReset, diagnose.ClientSlow, diagnose.Conflict, diagnose.Rewound, diagnose.ShortLived:
+	case diagnose.AckLimit, diagnose.ClientReset, diagnose.ClientSlow, diagnose.Conflict, diagnose.Rewound,
+		diagnose.Matched, diagnose.Unmatched, diagnose.ShortLived:
 		return
 	}
 	if t.counters == nil {

@@ -68,7 +68,10 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
 	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
-	s.Lateness, s.RoundTrips = time.Duration(mg.lateness.Load()), make(map[uint64]diagnose.RoundTrip)
+	if d := mg.lateness.Load(); d != nil {
+		s.Lateness, s.Pauses = d.mean, d.pauses
+	}
+	s.RoundTrips = make(map[uint64]diagnose.RoundTrip)
 	if mg.Clustered {
 		raftstate.RoundTrips(mg.peers.Mux, func(server string, least, mean time.Duration) {
 			s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}

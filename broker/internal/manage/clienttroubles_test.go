@@ -166,3 +166,17 @@ func TestKafkaGroupWithoutOffsets(t *testing.T) {
 	}
 	wantFinding(t, n, "consumer-rewinding", "billing have moved back")
 }
+
+func TestRenamedSubjectIsFound(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	PutConsumer(t, n, st.ID, "billing", Positions("orders.new"))
+	for _, x := range [][]string{{"orders.new"}, {"orders.v2.new", "billing reads orders.new", "the subject orders.v2.new"}, {"orders.new"}} {
+		for range 60 {
+			Publish(t, n, st, Message{Subject: x[0]})
+			elapse(time.Second)
+		}
+		wantFinding(t, n, "stream-unmatched", x[1:]...)
+	}
+}

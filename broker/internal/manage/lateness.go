@@ -3,6 +3,8 @@ package manage
 import (
 	"slices"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // latenessPause is no multiple of the period of a CPU quota, so the samples meet all its phases.
@@ -17,10 +19,20 @@ func (mg *Manager) MeasureLateness() {
 			return
 		}
 		samples[i%len(samples)] = time.Since(due)
-		sum := -slices.Max(samples[:]) // one pause is no trouble
+		d := &delays{pauses: diagnose.Pauses{Longest: slices.Max(samples[:])}}
+		sum := -d.pauses.Longest // one pause is no trouble
 		for _, late := range samples {
-			sum += late
+			if sum += late; late >= diagnose.LongPause {
+				d.pauses.Count++
+			}
 		}
-		mg.lateness.Store(int64(sum) / int64(len(samples)))
+		d.mean = sum / time.Duration(len(samples))
+		mg.lateness.Store(d)
 	}
+}
+
+// delays are those of the last minute.
+type delays struct {
+	mean   time.Duration
+	pauses diagnose.Pauses
 }

@@ -56,7 +56,7 @@ type Manager struct {
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
 	judged       atomic.Pointer[judged]         // nil before the first examination
-	lateness     atomic.Int64                   // see MeasureLateness
+	lateness     atomic.Pointer[delays]         // see MeasureLateness
 	elected      atomic.Bool                    // after the start, all partitions have had the time to elect a leader
 }
 

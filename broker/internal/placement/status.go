@@ -57,6 +57,7 @@ type NodeStatus struct {
 	KafkaGroups []diagnose.KafkaGroup         `json:"kafka_groups,omitempty"`
 	NoInodes    bool                          `json:"no_inodes,omitempty"`
 	Lateness    time.Duration                 `json:"lateness,omitempty"`
+	Pauses      diagnose.Pauses               `json:"pauses,omitzero"`
 	RoundTrips  map[uint64]diagnose.RoundTrip `json:"round_trips,omitempty"`
 	Traffic     map[string]diagnose.Traffic   `json:"traffic,omitempty"`
 	Publishers  []diagnose.Publisher          `json:"publishers,omitempty"`

@@ -92,6 +92,7 @@ type Detached struct {
 	unwatch      func()        // ends the watch for the revocation of that certificate
 	adminAt      string        // where the admin API is served; empty: on this connection too
 	kafka        bool
+	since        time.Time
 	closed       atomic.Bool
 	resets       atomic.Bool // see ResetOnClose
 	failures     *failures.Book
@@ -120,7 +121,7 @@ func (d *Detached) Read(b []byte) (int, error) {
 	}
 	n, err := d.Conn.Read(b)
 	if err != nil && d.kafka {
-		d.failures.ClientEnded(&d.identity, err)
+		d.failures.ClientEnded(&d.identity, d.since, err)
 	} else if err != nil {
 		d.failures.ConnectionEnded(&d.identity, err)
 	}
@@ -151,7 +152,7 @@ func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.I
 	pt.Connections.Add(1)
 	speaks.Add(1)
 	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle,
-		failures: &pt.Failures}
+		failures: &pt.Failures, since: time.Now()}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
 	if d.kafka = speaks == &pt.Kafka.Open; d.kafka {             // the other protocols have pings
 		pt.Failures.WatchLink(d.socket(), id)

@@ -23,7 +23,7 @@ func TCPStateOf(fd int) (s TCPState) {
 	}
 	// Data that a local firewall drops count as not sent, and the kernel sends probes instead.
 	if info.Unacked > 0 && info.Retransmits > 0 || info.Notsent_bytes > 0 && info.Probes >= 3 {
-		s.Unanswered = time.Duration(info.Last_ack_recv) * time.Millisecond
+		s.Unanswered = time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond // data need not count as an ack
 	}
 	s.RoundTrip, s.LeastRoundTrip = time.Duration(info.Rtt)*time.Microsecond, time.Duration(info.Min_rtt)*time.Microsecond
 	s.Sent, s.Resent = info.Data_segs_out, info.Total_retrans

@@ -41,10 +41,10 @@ func Healthy() *diagnose.Snapshot {
 		}
 	}
 	lag := &adminv1.Lag{Records: 900, Oldest: timestamppb.New(now.Add(-2 * time.Second))}
-	behind := &adminv1.ConsumerPartition{Stream: "orders", Partition: 1, Position: 4100, HighWatermark: 5000, Owner: "shop/1", Lag: lag, Idle: durationpb.New(time.Second)}
+	behind := &adminv1.ConsumerPartition{Stream: "orders", StreamId: 2, Partition: 1, Position: 4100, HighWatermark: 5000, Owner: "shop/1", Lag: lag, Idle: durationpb.New(time.Second)}
 	state.Consumers = []*adminv1.Consumer{{Name: "billing", Kind: "positions", Filters: []string{"orders.>"}, Streams: []string{"orders"}, Members: []string{"shop/1"},
 		Partitions: 2, Speed: 400, Lag: lag, MostIdle: behind,
-		PartitionStates: []*adminv1.ConsumerPartition{{Stream: "orders", Position: 5000, HighWatermark: 5000, Owner: "shop/1"}, behind}}}
+		PartitionStates: []*adminv1.ConsumerPartition{{Stream: "orders", StreamId: 2, Position: 5000, HighWatermark: 5000, Owner: "shop/1"}, behind}}}
 	s := diagnose.NewSnapshot(state)
 	s.Add(survey)
 	return s

@@ -419,9 +419,7 @@ func (s *session) closed(err error) {
 	s.leaveReserve()
 	s.endConversations()
 	if err != nil {
-		if s.client != nil {
-			s.server.Failures.ClientEnded(&s.identity, err)
-		}
+		s.server.Failures.ClientEnded(&s.identity, s.since, err)
 		s.log.Debug("client disconnected", zap.Error(err))
 	}
 }

@@ -113,7 +113,7 @@ func (c *conn) read() {
 		n, err := c.socket.Read(buf[have:])
 		if err != nil {
 			if c.client != nil {
-				c.server.failures.ClientEnded(&c.identity, err)
+				c.server.failures.ClientEnded(&c.identity, c.since, err)
 			}
 			return
 		}

@@ -1,0 +1,34 @@
+package consume
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// sampleBytes is how much a node reads for sampleMatch in one request.
+const sampleBytes = 1 << 20
+
+// sampleMatch tells the findings whether any of the consumers wants the newest record, if that is new since the last call.
+func (a *Partition) sampleMatch(all []State, budget *int64) {
+	st := a.part.Stream()
+	if len(all) == 0 || slices.ContainsFunc(all, func(s State) bool { return env.CoversAll(st, s.Config.Filters) }) {
+		return
+	}
+	high := all[0].High
+	if last := a.pace.sampled.Swap(high); last >= high || high == all[0].Start {
+		return
+	}
+	c := leftCounter{part: a.part, filters: st.AllSubjects(), budget: budget}
+	c.each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
+		f := diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Matched, Stream: st.ID}}
+		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {
+			f.Kind, f.Words, f.Filters = diagnose.Unmatched, subject, st.AllSubjects()
+		}
+		a.consumers.Failures.Add(f)
+		return false
+	})
+}

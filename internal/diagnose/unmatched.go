@@ -1,0 +1,40 @@
+package diagnose
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// unmatchedSteps is for how many steps the consumers of a stream must have wanted none of the sampled records.
+const unmatchedSteps = 5
+
+// examineUnmatched finds streams whose consumers wanted nearly all records until recently, and want none now.
+func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
+	byStream := func(c Cause) Cause { return c }
+	matched := tallies(s.Nodes, Matched, byStream)
+	for _, t := range tallies(s.Nodes, Unmatched, byStream) {
+		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
+		j := slices.IndexFunc(matched, func(m *tally) bool { return m.Stream == t.Stream })
+		if i < 0 || j < 0 || !t.repeats(unmatchedSteps) {
+			continue
+		}
+		st, m := streams[i], matched[j]
+		earlier := t.Total - t.within(m.Ago+2*FailureStep)
+		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 2+10*earlier {
+			continue
+		}
+		var filters []string
+		for _, c := range st.Consumers {
+			filters = append(filters, c.Name+" reads "+strings.Join(c.Filters, " "))
+		}
+		f := found.add(levelWarning, "stream-unmatched", st.About(), "The new records of stream %s match no consumer's filter, but did until %s ago.",
+			st.Name, prose.Roughly(m.Ago)).because("Consumer %s.", prose.SomeNames(filters)).
+			do("Correct the subject or the filter. The stream keeps these records, and a seek delivers them after a change of the filter.")
+		if t.Words != "" {
+			f.because("A new record has the subject %s.", t.Words)
+		}
+	}
+}
