@@ -24,7 +24,7 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 		})
 		n.Failures = slices.DeleteFunc(n.Failures, func(f diagnose.Failure) bool {
 			switch {
-			case f.Kind == diagnose.Refused, f.Kind == diagnose.ShortLived:
+			case f.Kind == diagnose.Refused, f.Kind == diagnose.ShortLived, f.Kind == diagnose.ReaderLags:
 				return !own(f.User) || f.Topic != "" && catalog.Stream(f.Topic) != nil
 			case f.Kind == diagnose.ClientLost, f.Kind == diagnose.ClientSlow, f.Kind == diagnose.ClientReset:
 				return !v.clients

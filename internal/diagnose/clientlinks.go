@@ -21,7 +21,7 @@ const (
 // lostHosts returns the hosts whose connections to a node timed out at least so long ago, and have not come back. A host
 // may just be off, so it counts only if it reaches other nodes, or if the node has lost several and has no client left.
 func (s *Snapshot) lostHosts(n *Node, ago time.Duration) (hosts []string) {
-	lost := tallies([]*Node{n}, ClientLost, func(c Cause) Cause { return c })
+	lost := tallies([]*Node{n}, ClientLost, byCause)
 	for _, t := range lost {
 		connected := func(n *Node) bool { return slices.Contains(n.Hosts, t.Host) }
 		if t.Ago < ago || connected(n) || len(n.Hosts) == MostHosts || n.lostPeerAround(t.Ago) {
@@ -59,11 +59,20 @@ func (n *Node) lostPeerAround(ago time.Duration) bool {
 	return slices.ContainsFunc(n.Failures, func(f Failure) bool { return f.Kind == LinkLost && f.Ago < ago+leastPause })
 }
 
-// slowLinks returns the hosts whose connections have been lossy or congested in each of the last three complete steps.
-func slowLinks(nodes []*Node) []*tally {
-	return slices.DeleteFunc(tallies(nodes, ClientSlow, func(c Cause) Cause { return c }), func(t *tally) bool {
+// constant returns the causes of a kind that have occurred in each of the last three complete steps.
+func constant(nodes []*Node, kind string) []*tally {
+	return slices.DeleteFunc(tallies(nodes, kind, byCause), func(t *tally) bool {
 		return len(t.Counts) <= repeatedSteps || slices.Contains(t.Counts[1:repeatedSteps+1], 0)
 	})
+}
+
+// examineSlowReaders finds NATS clients for which messages keep waiting.
+func (s *Snapshot) examineSlowReaders(found *Findings) {
+	for _, t := range constant(s.Nodes, ReaderLags) {
+		found.add(levelWarning, "client-reads-slowly", "cluster", "The %s reads more slowly than its messages arrive.", t.who()).
+			because("They wait in %s. If too many do, the node disconnects it as a slow consumer, and core NATS messages are lost.", t.where()).
+			do("Make the client or its network faster, spread the messages over a queue group, or use a pull consumer with small batches.")
+	}
 }
 
 func hostsOf(all []*tally) (nodes []uint64, hosts []string) {
@@ -81,7 +90,7 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 		return
 	}
 	// The connections of one outage can time out in repeatedSteps.
-	breaking := slices.DeleteFunc(tallies(nodes, ClientLost, func(c Cause) Cause { return c }), func(t *tally) bool {
+	breaking := slices.DeleteFunc(tallies(nodes, ClientLost, byCause), func(t *tally) bool {
 		return !t.continues() || len(t.Counts)-t.steps()[0] <= repeatedSteps
 	})
 	if ids, hosts := hostsOf(breaking); len(ids) > 0 && !found.has("clients-lost") {
@@ -89,7 +98,7 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 			namesOfNodes(ids), prose.SomeNames(hosts)).because("The clients reconnect, but their requests wait each time.").
 			do("Check the network of these hosts: outages, its MTU, and a firewall, NAT or load balancer that forgets connections.")
 	}
-	slow := slowLinks(nodes)
+	slow := constant(nodes, ClientSlow)
 	if ids, hosts := hostsOf(slow); len(ids) > 0 {
 		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
 			namesOfNodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
@@ -100,7 +109,7 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 
 // examineChurn finds clients that keep opening connections.
 func (s *Snapshot) examineChurn(found *Findings) {
-	all := slices.DeleteFunc(tallies(s.Nodes, ShortLived, func(c Cause) Cause { return c }), func(t *tally) bool {
+	all := slices.DeleteFunc(tallies(s.Nodes, ShortLived, byCause), func(t *tally) bool {
 		return !t.continues() || t.within(leastPause) < someShortLived
 	})
 	if len(all) == 0 {
@@ -121,7 +130,7 @@ func (s *Snapshot) examineChurn(found *Findings) {
 
 // examineResets finds hosts whose connections keep being reset, unless a failing node or network explains that.
 func (s *Snapshot) examineResets(found *Findings) {
-	ids, hosts := hostsOf(slices.DeleteFunc(tallies(s.Nodes, ClientReset, func(c Cause) Cause { return c }), func(t *tally) bool {
+	ids, hosts := hostsOf(slices.DeleteFunc(tallies(s.Nodes, ClientReset, byCause), func(t *tally) bool {
 		return !t.repeats(resetSteps) || time.Duration(t.steps()[resetSteps-1])*FailureStep >= resetPeriod
 	}))
 	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {

@@ -139,6 +139,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 			s.explainRecord(f, c, blocked[0])
 		}
 		f.do("See where it is full:", "consumer", "show", c.Name)
+	case len(blocked) > 0 && failures.allFail(c, blocked):
+		s.explainAllFail(found, c, &failures.redelivered)
 	case len(blocked) > 0:
 		s.explainBlocked(found, c, blocked)
 	case idle >= patience, restarts && c.Queue == nil:
@@ -164,15 +166,17 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 				do("If these are different applications, start them again.")
 		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
-		s.adviseSkip(f, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
+		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
 	}
 }
 
 // adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the cluster does.
-func (s *Snapshot) adviseSkip(f *Finding, text string, args ...any) {
+func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args ...any) {
 	switch {
 	case slices.ContainsFunc(s.Nodes, s.lossy):
 		f.do("Give up no records yet: the network loses packets, which may be the cause.")
+	case len(c.Members) > 0 && c.Queue == nil && len(s.suspects(c)) > 0:
+		f.do("Give up no records yet: a quota or the network of a client may be the cause.")
 	case !s.outage():
 		f.do(text, args...)
 	default:
@@ -229,7 +233,7 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.Con
 	if c.Queue.DeadLetter == "" {
 		text = "To give the record up; the queue keeps no dead letters:"
 	}
-	s.adviseSkip(f, text, "consumer", "reject", c.Name, r.Offset, "--stream", p.Stream, "--partition", p.Partition)
+	s.adviseSkip(f, c, text, "consumer", "reject", c.Name, r.Offset, "--stream", p.Stream, "--partition", p.Partition)
 }
 
 // mostKey is how many bytes of a key a text shows.
@@ -294,7 +298,6 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	case c.Queue == nil && c.Speed > 0:
 		explainUnread(f, c)
 		return
-	case failures.atAckLimit(c):
 	case p.InFlight > 0 || p.Waiting > 0:
 		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 	default:
@@ -305,7 +308,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
-		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+		s.adviseSkip(f, c, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/consumers"
@@ -201,4 +202,24 @@ func (t *tally) lastExit() string {
 		how = " lost its connection or session "
 	}
 	return "Member " + t.Words + how + prose.Roughly(t.Ago) + " ago."
+}
+
+// allFail reports whether a queue acks nothing, and redelivers far more than the oldest records of its partitions. A
+// worker that crashes on one record also loses the others that it holds, so that does not count.
+func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) bool {
+	oldest := uint64(0)
+	for _, p := range blocked {
+		if oldest += uint64(max(p.Oldest.Failures, 1)); p.Oldest.Rejected {
+			return false
+		}
+	}
+	return c.Speed == 0 && len(c.Members) > 0 && !strings.Contains(f.redelivered.Words, "connection of the member") &&
+		f.redelivered.within(c.MostIdle.GetIdle().AsDuration()) > 3*oldest
+}
+
+func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally) {
+	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck: its workers get many records, and ack none.", c.Name).
+		because("It has %s, and %s %s. So no single record seems to be the cause.", s.left(c),
+			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period()).lastError(redelivered).
+		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:", "consumer", "show", c.Name)
 }

@@ -34,6 +34,7 @@ const (
 	ClientSlow  = "client_slow"  // a connection is lossy or congested; Cause.Client is the host
 	Matched     = "matched"      // a sampled record matches the filter of a consumer
 	Unmatched   = "unmatched"    // it matches none; Failure.Words is its subject
+	ReaderLags  = "reader_lags"  // messages wait for a NATS client
 	ShortLived  = "short_lived"  // a connection has ended within FailureStep; Cause.Client is the host
 )
 
@@ -154,6 +155,8 @@ func namesOfNodes(ids []uint64) string {
 	}
 	return nodeNames(names)
 }
+
+func byCause(c Cause) Cause { return c }
 
 // tallies sums the failures of a kind for which group returns the same cause. The newest come first.
 func tallies(nodes []*Node, kind string, group func(Cause) Cause) (all []*tally) {

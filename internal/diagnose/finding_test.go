@@ -1,6 +1,9 @@
 package diagnose
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestAddFlags(t *testing.T) {
 	var found Findings
@@ -9,6 +12,20 @@ func TestAddFlags(t *testing.T) {
 	for i, want := range []string{"tidewire explain DENIED", "tidewire client ls --server a", "tidewire health --server b", ""} {
 		if got := f.Do[i].Command; got != want {
 			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestApplicationsOf(t *testing.T) {
+	for ids, want := range map[string]string{
+		"billing-1 analytics-7f9c-x2 billing-2": "analytics billing",
+		"rdkafka sarama":                        "rdkafka sarama",
+		"billing-blue billing-green":            "",
+		"mars venus pluto":                      "",
+		"abc4e1f0-91 fade77c2-03":               "",
+	} {
+		if got := strings.Join(ApplicationsOf(strings.Fields(ids)), " "); got != want {
+			t.Errorf("%s: %q, want %q", ids, got, want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"time"
 
@@ -11,8 +12,10 @@ import (
 
 // KafkaGroup is a Kafka consumer group with members, as its coordinator sees it.
 type KafkaGroup struct {
-	Name    string   `json:"name"`
-	Streams []uint64 `json:"streams"` // to which the members subscribe
+	Name         string   `json:"name"`
+	Streams      []uint64 `json:"streams"`                // to which the members subscribe
+	Hosts        []string `json:"hosts,omitempty"`        // of the members
+	Applications []string `json:"applications,omitempty"` // see ApplicationsOf
 
 	Awaited string        `json:"awaited,omitempty"` // a member for which a rebalance waits
 	Waited  time.Duration `json:"waited,omitempty"`
@@ -98,4 +101,39 @@ func (s *Snapshot) uncommitted() (found Findings) {
 		}
 	}
 	return found
+}
+
+var applicationInID = regexp.MustCompile(`^([A-Za-z]{3,40})(?:$|[-_.]|\d{1,3}$)`)
+
+// ApplicationsOf returns the first words of client ids, if there are exactly two. Many different ones are names of hosts.
+func ApplicationsOf(ids []string) (names []string) {
+	for _, id := range ids {
+		m := applicationInID.FindStringSubmatch(id)
+		if m == nil || len(names) > 2 {
+			return nil
+		}
+		if !slices.Contains(names, m[1]) {
+			names = append(names, m[1])
+		}
+	}
+	if slices.Sort(names); len(names) != 2 {
+		return nil
+	}
+	return names
+}
+
+// examineMixedGroups finds groups that two applications seem to share. Only their names suggest that, so it soon becomes a note.
+func (s *Snapshot) examineMixedGroups(found *Findings) {
+	for _, g := range s.kafkaGroups() {
+		if len(g.Applications) != 2 {
+			continue
+		}
+		f := found.add(levelWarning, "consumer-shared", KindConsumer+" "+g.Name, "Two applications seem to share the consumer group %s.", g.Name).
+			because("The client ids of some members begin with %s, and of others with %s. Each record goes to only one member, "+
+				"so each application misses the records of the other.", g.Applications[0], g.Applications[1]).
+			do("Unless they do the same work, give each its own group.id, and seek back to get what it has missed.").after(time.Minute)
+		if since, known := s.Seen[f.key()]; known && s.Now.Sub(since) > FailureWindow {
+			f.Level = levelNote
+		}
+	}
 }

@@ -88,7 +88,7 @@ func (s *Snapshot) roundTrips(id uint64) (best RoundTrip, others, lateness time.
 
 // examineStalls finds a node that does not answer, although its connections keep opening. It reports whether it has.
 func (s *Snapshot) examineStalls(found *Findings, n *Node) bool {
-	all := tallies(s.Nodes, LinkLost, func(c Cause) Cause { return c })
+	all := tallies(s.Nodes, LinkLost, byCause)
 	i := slices.IndexFunc(all, func(t *tally) bool { return t.Peer == n.Id && t.continues() && t.Ago < leastPause })
 	if i < 0 || n.Port != PortAccepts || n.Revoked {
 		return false

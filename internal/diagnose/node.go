@@ -126,11 +126,16 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 
 // explainWeakened names the streams that go on without the replicas of a node.
 func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
-	var names []string
+	var names, only []string
 	for _, st := range s.Streams {
 		if slices.Contains(st.Activity.Nodes, n.Id) && len(s.stopped(st)) == 0 {
 			names = append(names, st.Name)
+		} else if slices.Contains(st.Activity.Nodes, n.Id) && st.Replicas == 1 {
+			only = append(only, st.Name)
 		}
+	}
+	if len(only) > 0 {
+		f.because("Its disk has the only copy of partitions of %s, so replacing it loses their records.", prose.SomeNames(only))
 	}
 	if len(names) > 0 {
 		f.because("These streams go on with fewer replicas: %s.", prose.SomeNames(names))

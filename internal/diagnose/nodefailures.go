@@ -51,7 +51,7 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 	s.examineFlapping(found, nodes)
 	s.examineLostClients(found, nodes)
 	s.examineClientLinks(found, nodes)
-	for _, t := range tallies(nodes, Exhausted, func(c Cause) Cause { return c }) {
+	for _, t := range tallies(nodes, Exhausted, byCause) {
 		if t.continues() {
 			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.", t.Reason,
 				t.where(), prose.Plural(t.within(FailureWindow), "time"), t.period()).
@@ -92,7 +92,7 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 
 // lastWords returns the last error with which a node has exited, or nil.
 func (s *Snapshot) lastWords(n *Node) *tally {
-	for _, t := range tallies(s.Nodes, PeerFailed, func(c Cause) Cause { return c }) {
+	for _, t := range tallies(s.Nodes, PeerFailed, byCause) {
 		if t.Peer == n.Id {
 			return t
 		}
@@ -105,7 +105,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	peers, most := make(map[uint64]map[uint64]bool), 0
 	var all tally
 	for _, n := range s.Nodes {
-		for _, t := range tallies([]*Node{n}, LinkLost, func(c Cause) Cause { return c }) {
+		for _, t := range tallies([]*Node{n}, LinkLost, byCause) {
 			other := s.Node(t.Peer)
 			if other == nil || !other.Reachable {
 				continue

@@ -24,12 +24,25 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		}
 		return
 	}
+	if hosts, sure := s.slowHosts(c); sure {
+		f.Why, f.Do = "", nil
+		f.because("It has %s. The network to its members at %s is slow, congested or lossy.", s.left(c), prose.SomeNames(hosts)).
+			do("Fix that network, or run the members closer to the cluster.")
+		return
+	}
 	if t := &s.failuresOf(c).ackLimit; s.failuresOf(c).atAckLimit(c) && f.Kind != "consumer-absent" {
 		f.because("It is at its max_ack_pending of %s unacked records, so it gets a new record only after an ack. More workers do not help.", t.Words)
 		if f.Kind == "consumer-behind" {
 			f.Do = nil
 		}
-		f.do("Check that its workers ack each record. If they do, raise max_ack_pending.")
+		if f.Do == nil || !s.failuresOf(c).redelivered.continues() {
+			f.do("Check that its workers ack each record. If they do, raise max_ack_pending.")
+		}
+	}
+	if f.Kind != "consumer-absent" {
+		for _, suspect := range s.suspects(c) {
+			f.because("%s", suspect)
+		}
 	}
 	if f.Kind != "consumer-behind" {
 		return
@@ -42,14 +55,33 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		f.Do = nil
 		f.because("Redeliveries take part of its workers' time.").do("Remove the cause of the redeliveries first.")
 	}
-	for _, r := range s.reached() {
-		if r.Now && strings.HasPrefix(r.Limit, "read_") {
-			f.because("If it reads as %s, the quota %s throttles it.", r.Who, r.Limit)
+}
+
+// slowHosts returns the hosts with a bad network at which a consumer may run. Only a Kafka group says where it does.
+func (s *Snapshot) slowHosts(c *adminv1.Consumer) (hosts []string, sure bool) {
+	if _, hosts = hostsOf(constant(s.Nodes, ClientSlow)); len(hosts) == 0 {
+		return nil, false
+	}
+	for _, g := range s.kafkaGroups() {
+		if g.is(c) && len(g.Hosts) > 0 {
+			hosts = slices.DeleteFunc(hosts, func(host string) bool { return !slices.Contains(g.Hosts, host) })
+			return hosts, len(hosts) > 0
 		}
 	}
-	if _, hosts := hostsOf(slowLinks(s.Nodes)); len(hosts) > 0 {
-		f.because("If it runs at %s, its slow network holds it up.", prose.SomeNames(hosts))
+	return hosts, false
+}
+
+// suspects returns a sentence for each trouble of clients that may hold a consumer up.
+func (s *Snapshot) suspects(c *adminv1.Consumer) (all []string) {
+	for _, r := range s.reached() {
+		if r.Now && strings.HasPrefix(r.Limit, "read_") {
+			all = append(all, fmt.Sprintf("If it reads as %s, the quota %s throttles it.", r.Who, r.Limit))
+		}
 	}
+	if hosts, _ := s.slowHosts(c); len(hosts) > 0 {
+		all = append(all, fmt.Sprintf("If it runs at %s, its slow network holds it up.", prose.SomeNames(hosts)))
+	}
+	return all
 }
 
 // atAckLimit reports whether a NATS consumer was at its limit just now, or since its last ack.

@@ -115,11 +115,14 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if s.isolated() {
 		return
 	}
-	var stopped, electing []string
+	var stopped, few, electing []string
 	var groups []*Group
 	for _, st := range streams {
 		if numbers := s.stopped(st); len(numbers) > 0 {
 			stopped, groups = append(stopped, st.Name), append(groups, st.groups(numbers)...)
+			if st.Replicas < 3 {
+				few = append(few, st.Name+" has "+prose.Plural(st.Replicas, "replica"))
+			}
 		}
 		if len(s.electing(st)) > 0 && s.Now.Sub(st.CreateTime.AsTime()).Abs() >= firstElection {
 			electing = append(electing, st.Name)
@@ -129,6 +132,10 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
 			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
 		s.adviseMending(f, streams, groups).Streams = stopped
+		if len(few) > 0 && len(s.Nodes) >= 3 && s.commits(s.catalog()) {
+			f.because("With fewer than three replicas, a partition cannot do without any node: %s.", prose.SomeNames(few)).
+				do("When they work again, give these streams three replicas.")
+		}
 	}
 	if len(electing) > 0 {
 		f := found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling()

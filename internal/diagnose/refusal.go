@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -48,7 +49,8 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
 		case s.explains(*found, t), found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
-		case concerns && t.continues():
+		case concerns && t.continues() && s.explainFull(&all, t):
+		case concerns && (t.continues() || t.Reason == ReasonSlowReader && t.Protocol == "nats" && t.Ago < time.Minute): // that loses messages
 			explainRefusal(&all, levelWarning, t)
 		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
 			explainRefusal(&all, levelNote, t)
@@ -134,7 +136,15 @@ func explainRefusal(found *Findings, level string, t *tally) {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
 		}
 		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").do("See the usual causes:", "explain", t.Reason)
+	case wire.CodeDenied.String():
+		f.do("If the client should do that, add or restore its ACL. The audit log has recent changes. See the ACLs:", "acl", "ls")
+	case wire.CodeAuth.String():
+		f.do("Give the client a valid token or certificate, and restart it if it still uses an old one. See the valid tokens:", "token", "ls")
 	case ReasonOther:
+		if strings.HasSuffix(t.Words, "consumer not found") {
+			f.do("Create the consumer again. Somebody has deleted it, or it had no client for its inactive_threshold.")
+			return
+		}
 		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", t.Protocol)
 	default:
 		f.do("Correct that. The reference has the usual causes:", "explain", t.Reason)

@@ -13,9 +13,8 @@ const unmatchedSteps = 5
 
 // examineUnmatched finds streams whose consumers wanted nearly all records until recently, and want none now.
 func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
-	byStream := func(c Cause) Cause { return c }
-	matched := tallies(s.Nodes, Matched, byStream)
-	for _, t := range tallies(s.Nodes, Unmatched, byStream) {
+	matched := tallies(s.Nodes, Matched, byCause)
+	for _, t := range tallies(s.Nodes, Unmatched, byCause) {
 		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
 		j := slices.IndexFunc(matched, func(m *tally) bool { return m.Stream == t.Stream })
 		if i < 0 || j < 0 || !t.repeats(unmatchedSteps) {

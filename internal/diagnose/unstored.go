@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"regexp"
 	"slices"
 	"time"
 
@@ -16,8 +17,7 @@ const (
 
 // examineUnstored finds streams that keep leaving out many records because of their message ids or conditions.
 func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
-	byStream := func(c Cause) Cause { return c }
-	for _, t := range append(tallies(s.Nodes, Deduplicated, byStream), tallies(s.Nodes, Conflict, byStream)...) {
+	for _, t := range append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...) {
 		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
 		if i < 0 || !t.continues() {
 			continue
@@ -41,4 +41,23 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 			}
 		}
 	}
+}
+
+var fullInText = regexp.MustCompile(`^Publish to stream (\S+): maximum (?:messages|bytes) exceeded$`)
+
+// explainFull adds a NATS stream that refuses publishes at its limit, and reports whether the refusal is about that.
+func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
+	m := fullInText.FindStringSubmatch(t.Words)
+	if m == nil || s.Named[m[1]] == nil {
+		return false
+	}
+	st := s.Named[m[1]]
+	if !slices.ContainsFunc(*found, func(f Finding) bool { return f.About == st.About() }) {
+		found.add(LevelProblem, "stream-full", st.About(), "Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
+			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),
+				prose.Plural(t.within(FailureWindow), "time"), t.period()).
+			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, acks of its consumers also make room.").
+			do("Or set discard: old, which deletes the oldest records.")
+	}
+	return true
 }

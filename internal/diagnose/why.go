@@ -75,6 +75,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	r.Findings = append(r.Findings, s.uncommitted()...)
 	s.examineChurn(&r.Findings)
 	s.examineResets(&r.Findings)
+	s.examineSlowReaders(&r.Findings)
+	s.examineMixedGroups(&r.Findings)
 	s.examineUnstored(&r.Findings, s.Streams)
 	s.examineUnmatched(&r.Findings, s.Streams)
 	for _, st := range s.Deleted {

@@ -214,6 +214,7 @@ func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use])
 		return
 	}
 	u := use.Load()
+	s.InFlight, s.Waiting = uint64(u.Held), uint64(u.Due)
 	if time.Since(u.Used) < max(consumers.DefaultAckWait, s.Config.AckWait)+DefaultSession { // clients are silent while they work
 		s.Members = append(s.Members, externalMember)
 	}

@@ -15,7 +15,7 @@ import (
 
 // GroupFacts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
 func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
-	var topics [][]string
+	var members [][]coordinator.Member
 	_ = en.coordinate(func(t *tenure, now time.Time) error {
 		for name := range t.Names() {
 			for _, key := range t.Keys(name) {
@@ -23,13 +23,19 @@ func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
 				if m, began, deadline := t.Awaited(key); m != nil {
 					g.Awaited, g.Waited, g.Left = failures.Shown(nameMember(m)), now.Sub(began), max(deadline.Sub(now), 0)
 				}
-				all, topics = append(all, g), append(topics, slices.Collect(t.Topics(key)))
+				all, members = append(all, g), append(members, t.Describe(key).Members)
 			}
 		}
 		return nil
 	})
 	for i := range all {
-		all[i].Streams = slices.Collect(maps.Values(en.idsOf(topics[i])))
+		var topics, hosts, ids []string
+		for _, m := range members[i] {
+			topics, hosts, ids = append(topics, m.Topics...), append(hosts, strings.TrimPrefix(m.Host, "/")), append(ids, m.ClientID)
+		}
+		slices.Sort(hosts)
+		all[i].Streams, all[i].Hosts = slices.Collect(maps.Values(en.idsOf(topics))), slices.Compact(hosts)
+		all[i].Applications = diagnose.ApplicationsOf(ids)
 	}
 	all = slices.DeleteFunc(all, func(g diagnose.KafkaGroup) bool { return len(g.Streams) == 0 })
 	slices.SortFunc(all, func(a, b diagnose.KafkaGroup) int { return cmp.Compare(a.Name, b.Name) })

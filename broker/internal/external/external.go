@@ -54,10 +54,11 @@ type Progress struct {
 
 // Use is what a door says about a consumer that it runs.
 type Use struct {
-	Used    time.Time         // when a client was last there
-	Failure consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
-	Paused  time.Time         // it delivers nothing before
-	Halted  string            // why it may deliver nothing; empty: it may
+	Used      time.Time         // when a client was last there
+	Failure   consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
+	Paused    time.Time         // it delivers nothing before
+	Held, Due int               // unacked records with clients, and those that wait for a redelivery
+	Halted    string            // why it may deliver nothing; empty: it may
 }
 
 // ErrMoved means that somebody has moved or removed a consumer of a door.

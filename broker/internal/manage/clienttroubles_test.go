@@ -98,6 +98,9 @@ func TestCarelessNATSClient(t *testing.T) {
 	wantFinding(t, n, "stream-duplicates", "discarded 44 records")
 	wantFinding(t, n, "stream-conflicts", "refused 45 conditional publishes")
 	wantFinding(t, n, "consumer-stuck", "max_ack_pending of 2 ")
+	if p := Examined(t, n).Consumers[0].MostIdle; p.InFlight+p.Waiting != 2 {
+		t.Errorf("two records are unacked: %v", p)
+	}
 	for range 3 {
 		c.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.js %s 2\r\n11\r\n", c.Inbox))
 		elapse(diagnose.FailureStep)
@@ -179,4 +182,23 @@ func TestRenamedSubjectIsFound(t *testing.T) {
 		}
 		wantFinding(t, n, "stream-unmatched", x[1:]...)
 	}
+}
+
+func TestFullStreamAndSlowSubscriber(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	c, slow := ConnectNATS(t, n, "", nil), ConnectNATS(t, n, "", nil)
+	c.Expect("PONG")
+	c.Ask("$JS.API.STREAM.CREATE.orders", `{"name":"orders","subjects":["orders"],"discard":"new","max_msgs":2}`, new(any))
+	slow.Say("SUB news 7\r\n")
+	for range 50 {
+		c.Say(fmt.Sprintf("PUB orders %s 0\r\n\r\nPUB news 100000\r\n%0100000d\r\n", c.Inbox, 0))
+		elapse(time.Second)
+	}
+	wantFinding(t, n, "stream-full", "keeps 2 records in each partition", "refused 48 times")
+	wantFinding(t, n, "client-reads-slowly", "at 127.0.0.1")
+	wantFinding(t, n, "client-refused")
+	elapse(time.Minute)
+	wantFinding(t, n, "client-refused", "SLOW_READER")
+	wantFinding(t, n, "stream-full")
 }

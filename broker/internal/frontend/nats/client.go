@@ -18,6 +18,7 @@ func (c *conn) enroll() {
 		c.log.Info("connection closed: an operator has disconnected the client")
 		c.hangUpSoon()
 	})
+	c.enrolled.Store(true)
 }
 
 // noteSubject notes the use of a subject or filter. It leaves out inboxes: whoever knows the name of one can read it.

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -68,6 +67,7 @@ type conn struct {
 	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
 	pinged    atomic.Bool  // the client owes a PONG
 
+	enrolled    atomic.Bool // client is set
 	usedStreams atomic.Bool // the client has sent something to a stream or to JetStream
 
 	mu   sync.Mutex // guards subs
@@ -399,6 +399,9 @@ func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
 func (c *conn) look(now time.Time, l *Limits) {
 	since := func(ns int64) time.Duration { return now.Sub(time.Unix(0, ns)) }
 	partial, silent := c.partial.Load(), since(c.heard.Load())
+	if c.out.Lags(now) {
+		c.readsSlowly(diagnose.ReaderLags, "")
+	}
 	switch {
 	case c.route != nil:
 		c.lookAtRoute(now)
@@ -422,8 +425,8 @@ func (c *conn) drop(cause Cause, why string) {
 		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
 	} else {
 		c.server.node.Closed(cause)
-		if cause == ClosedUnread && c.connected.Load() { // enroll may not have returned yet, so the name is left out
-			c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, "", diagnose.ReasonSlowReader, "connection closed: "+why))
+		if cause == ClosedUnread {
+			c.readsSlowly(diagnose.Refused, "connection closed: "+why)
 		}
 		c.log.Info("connection closed: " + why)
 	}

@@ -245,6 +245,7 @@ func (k *consumer) noteUse() {
 	if now.Sub(k.used) > time.Second && k.attended() {
 		use.Used = now
 	}
+	use.Held, use.Due = k.ledger.Unacked()
 	k.use.Store(use)
 	k.noteAckLimit(now)
 }

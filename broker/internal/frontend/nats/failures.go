@@ -37,6 +37,15 @@ func (c *conn) refusedWith(what string, err error) {
 	c.refused(reason, fmt.Sprintf("%s: %v", what, err))
 }
 
+// readsSlowly counts a client that does not keep up with its messages. Any goroutine may call it.
+func (c *conn) readsSlowly(kind, words string) {
+	if c.enrolled.Load() {
+		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, words)
+		f.Kind = kind
+		c.server.failures.Add(f)
+	}
+}
+
 // failed counts a failure of the consumer.
 func (k *consumer) failed(kind, words string) {
 	st := k.stream.log.Stream()

@@ -171,6 +171,11 @@ func (l *Ledger) Full() bool {
 	return l.config.MaxAckPending > 0 && len(l.pending) >= l.config.MaxAckPending
 }
 
+// Unacked returns how many delivered records clients have or have delayed, and how many are due for a redelivery.
+func (l *Ledger) Unacked() (held, due int) {
+	return max(len(l.pending)-len(l.again), 0), min(len(l.again), len(l.pending))
+}
+
 // Offer is a record that may be delivered.
 type Offer struct {
 	Offset     uint64

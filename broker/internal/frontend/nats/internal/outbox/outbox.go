@@ -187,6 +187,13 @@ func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 	return false
 }
 
+// Lags reports whether the client reads more slowly than its messages arrive.
+func (b *Box) Lags(now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.slowed && !b.began.IsZero() && (now.Sub(b.began) > hopeless || len(b.bytes)+b.writing > 4*littleUnsent)
+}
+
 // Stuck reports whether one write has taken longer than that.
 func (b *Box) Stuck(now time.Time, most time.Duration) bool {
 	b.mu.Lock()
