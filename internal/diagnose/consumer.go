@@ -143,6 +143,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainAllFail(found, c, &failures.redelivered)
 	case len(blocked) > 0:
 		s.explainBlocked(found, c, blocked)
+	case idle >= patience && !restarts && s.busyElsewhere(c):
+		s.explainBehind(found, c)
 	case idle >= patience, restarts && c.Queue == nil:
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -184,10 +185,14 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 }
 
 func explainRebalances(found *Findings, t *tally) *Finding {
-	return found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
+	f := found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
 		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period()).
 		because("%s Each time, partitions pause and uncommitted records are processed again.", t.lastExit()).
 		do("Look in the logs of its members for crashes, and for pauses longer than the session timeout or poll interval.")
+	if t.Reason == MemberLost && t.Session > 0 {
+		f.do("If they run, raise session.timeout.ms, and keep heartbeat.interval.ms below a third of it.")
+	}
+	return f
 }
 
 const sharedID = "Unless it has restarted, several members share that name or group.instance.id, and fence each other: give each its own."
@@ -196,6 +201,10 @@ const sharedID = "Unless it has restarted, several members share that name or gr
 func (t *tally) lastExit() string {
 	if t.Reason == MemberReplaced {
 		return "Member " + t.Words + " was replaced " + prose.Roughly(t.Ago) + " ago. " + sharedID
+	}
+	if t.Reason == MemberLost && t.Session > 0 {
+		return fmt.Sprintf("Member %s lost its session %s ago: it sent no heartbeat within its session timeout of %s, or missed a rebalance.",
+			t.Words, prose.Roughly(t.Ago), prose.Duration(t.Session))
 	}
 	how := " left "
 	if t.Reason == MemberLost {

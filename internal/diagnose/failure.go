@@ -83,6 +83,8 @@ type Failure struct {
 	Words   string     `json:"words,omitempty"`
 	Filters []string   `json:"filters,omitempty"` // Words may quote a record with such a subject
 
+	Session time.Duration `json:"session,omitempty"` // the session timeout of a Kafka member
+
 	Stored int64 `json:"stored,omitempty"` // when the oldest dropped record was stored, in Unix ms; 0: not known
 
 	Total  uint64        `json:"total"`            // also from before the window
@@ -98,7 +100,7 @@ type tally struct {
 
 func (t *tally) add(f *Failure, node uint64) {
 	if t.Total == 0 || f.Ago < t.Ago {
-		t.Cause, t.Host, t.Words, t.Ago = f.Cause, f.Host, cmp.Or(f.Words, t.Words), f.Ago
+		t.Cause, t.Host, t.Session, t.Words, t.Ago = f.Cause, f.Host, f.Session, cmp.Or(f.Words, t.Words), f.Ago
 	}
 	t.Words, t.Total = cmp.Or(t.Words, f.Words), t.Total+f.Total
 	t.Counts = append(t.Counts, make([]uint64, max(len(f.Counts)-len(t.Counts), 0))...)

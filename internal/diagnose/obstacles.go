@@ -49,7 +49,7 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	}
 	if t := &s.failuresOf(c).rewound; t.Total > 0 {
 		f.because("A seek or a commit moved its offsets back %s ago, so it gets old records again.", prose.Roughly(t.Ago)).
-			do("If that was not intended, the audit log says which operator or tool has moved them.")
+			do("If that was a mistake, seek it forward to the time of the records that it had reached. The audit log says who has moved it.")
 	}
 	if t := &s.failuresOf(c).redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
 		f.Do = nil

@@ -50,7 +50,7 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		switch {
 		case s.explains(*found, t), found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
 		case concerns && t.continues() && s.explainFull(&all, t):
-		case concerns && (t.continues() || t.Reason == ReasonSlowReader && t.Protocol == "nats" && t.Ago < time.Minute): // that loses messages
+		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):
 			explainRefusal(&all, levelWarning, t)
 		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
 			explainRefusal(&all, levelNote, t)
@@ -79,6 +79,13 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 		return slices.ContainsFunc(s.expiring(), func(c Credential) bool { return c.Token != "" && strings.Contains(t.Words, c.Token) })
 	}
 	return false
+}
+
+const offsetOutOfRange = "OFFSET_OUT_OF_RANGE"
+
+// mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
+func (t *tally) mayLose() bool {
+	return t.Reason == ReasonSlowReader && t.Protocol == "nats" || t.Code == offsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
 }
 
 // misses reports whether a client keeps being refused because a stream is deleted.
@@ -130,7 +137,7 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case ReasonSlowReader:
 		f.do("Make the client read faster, or reduce its prefetch.")
 	case ReasonNoResponders:
-		f.do("Start the service that should reply, or correct the subject. If a stream should store it, compare the subjects:", "stream", "ls")
+		f.do("Start the service that should reply, or correct the subject. If a stream should store it, add it to the subjects of one:", "stream", "ls")
 	case wire.CodeOverloaded.String():
 		if strings.Contains(t.Words, "limit of open files") {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
@@ -141,6 +148,11 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case wire.CodeAuth.String():
 		f.do("Give the client a valid token or certificate, and restart it if it still uses an old one. See the valid tokens:", "token", "ls")
 	case ReasonOther:
+		if t.Code == offsetOutOfRange {
+			f.do("The client continues at auto.offset.reset, so it may have skipped or repeated records. " +
+				"Find out where its offset came from, and seek it to the time of the last record that it has processed.")
+			return
+		}
 		if strings.HasSuffix(t.Words, "consumer not found") {
 			f.do("Create the consumer again. Somebody has deleted it, or it had no client for its inactive_threshold.")
 			return

@@ -17,7 +17,7 @@ const (
 
 // examineUnstored finds streams that keep leaving out many records because of their message ids or conditions.
 func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
-	for _, t := range append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...) {
+	for _, t := range s.unstored() {
 		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
 		if i < 0 || !t.continues() {
 			continue
@@ -29,18 +29,46 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 		case t.Kind == Deduplicated:
 			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.", st.Name,
 				prose.Plural(t.within(FailureWindow), "record"), t.period()).
-				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.", prose.Rate(rate)).
+				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.%s", prose.Rate(rate), s.namePublishers(st)).
 				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:", "client", "ls", "--stream", st.Name)
 		default:
 			f := found.add(levelNote, "stream-conflicts", st.About(), "Stream %s has refused %s %s.", st.Name,
 				prose.Numbered(t.within(FailureWindow), "conditional publish", "conditional publishes"), t.period()).
-				because("Their expected offset, sequence or revision was not the latest. It stores %s.", prose.Rate(rate)).
+				because("Their expected offset, sequence or revision was not the latest. It stores %s.%s", prose.Rate(rate), s.namePublishers(st)).
 				do("Look for writers that compete for one key, or that retry without reading again:", "client", "ls", "--stream", st.Name)
 			if count >= max(manyConflicts, stored/2) {
 				f.Level = levelWarning
 			}
 		}
 	}
+}
+
+// namePublishers returns a sentence about the current publishers of a stream, after a space; "" if none is known.
+func (s *Snapshot) namePublishers(st *Stream) string {
+	var names []string
+	for _, p := range s.publishersOf(st) {
+		if s.Now.Sub(p.Last) < leastPause {
+			names = append(names, p.Sender.String())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return " Its publishers: " + prose.SomeNames(names) + "."
+}
+
+// Unstored returns the names of the streams that have left out publishes in the last minute.
+func (s *Snapshot) Unstored() (names []string) {
+	for _, t := range s.unstored() {
+		if i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream }); i >= 0 && t.within(time.Minute) >= fewUnstored {
+			names = append(names, s.Streams[i].Name)
+		}
+	}
+	return names
+}
+
+func (s *Snapshot) unstored() []*tally {
+	return append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...)
 }
 
 var fullInText = regexp.MustCompile(`^Publish to stream (\S+): maximum (?:messages|bytes) exceeded$`)

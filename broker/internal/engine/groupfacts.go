@@ -56,6 +56,6 @@ func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason stri
 			break
 		}
 	}
-	f.Protocol = roster.Kafka
+	f.Protocol, f.Session = roster.Kafka, m.Session
 	en.Failures.Add(f)
 }

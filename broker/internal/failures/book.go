@@ -63,7 +63,7 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 		e.counts[step%steps] = 0
 	}
 	e.counts[stepOf(now)%steps] += count
-	e.Total, e.Host, e.last = e.Total+count, f.Host, now
+	e.Total, e.Host, e.Session, e.last = e.Total+count, f.Host, f.Session, now
 	e.Stored = earliest(e.Stored, f.Stored)
 	if f.Words != "" && f.Words != e.Words {
 		e.Words, e.Filters = strings.Clone(f.Words), f.Filters

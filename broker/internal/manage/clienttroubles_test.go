@@ -95,7 +95,7 @@ func TestCarelessNATSClient(t *testing.T) {
 		c.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.js %s 0\r\n\r\n", c.Inbox))
 		elapse(time.Second)
 	}
-	wantFinding(t, n, "stream-duplicates", "discarded 44 records")
+	wantFinding(t, n, "stream-duplicates", "discarded 44 records", "Its publishers: nats client")
 	wantFinding(t, n, "stream-conflicts", "refused 45 conditional publishes")
 	wantFinding(t, n, "consumer-stuck", "max_ack_pending of 2 ")
 	if p := Examined(t, n).Consumers[0].MostIdle; p.InFlight+p.Waiting != 2 {

@@ -184,7 +184,7 @@ func TestKafkaRebalancesAreCounted(t *testing.T) {
 		elapse(diagnose.FailureStep)
 	}
 	wantCounts(t, n, map[string]uint64{"rebalanced member_left billing": 1, "rebalanced last_member_left billing": 1, "rebalanced member_lost billing": 3})
-	wantFinding(t, n, "consumer-rebalancing", "Member a at 127.0.0.1 lost", "never committed")
+	wantFinding(t, n, "consumer-rebalancing", "Member a at 127.0.0.1 lost", "session timeout of 6s", "never committed")
 }
 
 func TestRestartsAreCounted(t *testing.T) {
