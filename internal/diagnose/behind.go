@@ -82,3 +82,10 @@ func (s *Snapshot) busyElsewhere(c *adminv1.Consumer) bool {
 		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && s.storedFor(p) >= ShortStall
 	})
 }
+
+// worksElsewhere reports whether the owner of a group's most idle partition seems to commit in another one.
+func worksElsewhere(c *adminv1.Consumer) bool {
+	return c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
+	})
+}

@@ -103,6 +103,7 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
 	return slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool {
 		return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.answers(&g, 0) }) ||
+			len(c.Members) > 0 && len(s.stopped(st)) > 0 || // commits and acks need a majority too
 			slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
 	})
 }
@@ -160,6 +161,13 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
 		because("It has %s.", s.left(c)).
 		do("Start its program, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
+	for _, n := range s.Nodes {
+		if !n.Reachable && n.HeardTime != nil && (s.Now.Sub(n.HeardTime.AsTime())-s.Lag(c)).Abs() < 2*FailureStep {
+			f.because("It stopped at about the same time as node %d, so its clients may know only the address of that node.", n.Id).
+				do("Give its clients the addresses of all nodes.")
+			break
+		}
+	}
 	if failures.exits.Total > 0 {
 		if f.because("%s", failures.exits.lastExit()); s.leftBehind(c) {
 			f.Do = nil
@@ -295,6 +303,9 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
 			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
 		return
+	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c):
+		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, or keeps retrying the record at offset %d.",
+			p.Owner, offset)
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case c.Queue == nil && c.Speed > 0:
@@ -310,7 +321,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
-		s.adviseSkip(f, c, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 

@@ -41,6 +41,10 @@ func (g *KafkaGroup) is(c *adminv1.Consumer) bool {
 		slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return slices.Contains(g.Streams, p.StreamId) })
 }
 
+func (s *Snapshot) isKafka(c *adminv1.Consumer) bool {
+	return slices.ContainsFunc(s.kafkaGroups(), func(g KafkaGroup) bool { return g.is(c) })
+}
+
 func (g *KafkaGroup) waitsLong() bool { return g.Waited >= ShortStall-WatchEvery }
 
 // examineRebalance adds a consumer that is stuck because a rebalance waits for a member, and reports whether it has.

@@ -108,7 +108,8 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 			do("Look at its log, and restart it.")
 	default:
 		f.because("It is cut off from the other nodes, or its machine is off: connections to it get no reply at all.").
-			do("Repair the network to its machine, or start the machine and the node.")
+			do("Repair the network to its machine, or start the machine and the node.").
+			do("If it answers you, only the network between the nodes is cut:", "why", "--server", n.Address)
 	}
 	s.explainWeakened(f, n)
 	switch {

@@ -44,7 +44,8 @@ func (s *Snapshot) refusals() []*tally {
 func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	var all Findings
 	for _, t := range s.refusals() {
-		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name)
+		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name) ||
+			t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).About() == about.String() })
 		// Many Kafka responses have no room for the reason.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
