@@ -91,7 +91,7 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 		}
 	}
 	s.examineGivenUp(&own, c)
-	if !own.Serious().has("consumer-stuck", "consumer-full", "consumer-dropping", "consumer-dead-letters") {
+	if !own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing", "consumer-dropping", "consumer-dead-letters") {
 		s.examineRetries(&own, c)
 	}
 	*found = append(*found, own...)
@@ -126,6 +126,9 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
 			do("Give the right back, or have a NATS client with the rights create the consumer again. It keeps its position.")
+	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)): // it commits a little as it leaves
+		explainRebalances(found, &failures.exits).because("It has %s. %s", s.left(c), pollTimeout).
+			do("If so, raise max.poll.interval.ms, or take smaller batches.")
 	case absent && slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining):
 	case absent:
 		s.explainAbsent(found, c, failures)
@@ -174,6 +177,8 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
 				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls").
 				do("If these are different applications, start them again.")
+		} else if failures.leavesByItself() {
+			f.because(pollTimeout)
 		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
 		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
@@ -287,7 +292,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
 			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
 		return
-	case failures.exitsWithin(p.Idle.AsDuration()) && failures.exits.Protocol == "kafka" && failures.lost.Total == 0:
+	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
 		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
 			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
 			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:", "consumer", "show", c.Name)

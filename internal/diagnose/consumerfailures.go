@@ -90,6 +90,13 @@ func (c *consumerFailures) exitsWithin(last time.Duration) bool {
 	return c.exits.continues() && time.Duration(c.exits.steps()[repeatedSteps-1])*FailureStep <= last
 }
 
+const pollTimeout = "A running Kafka client leaves if it does not poll within max.poll.interval.ms."
+
+// leavesByItself reports whether the members that have left are Kafka clients that said so.
+func (c *consumerFailures) leavesByItself() bool {
+	return c.exits.Protocol == "kafka" && c.lost.Total == 0 && c.exits.Reason != MemberReplaced
+}
+
 func (s *Snapshot) failuresOf(c *adminv1.Consumer) *consumerFailures {
 	if found := s.failing()[c.Name]; found != nil {
 		return found
@@ -125,7 +132,8 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 			f.Level = levelWarning
 		}
 		if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable }) {
-			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.")
+			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.").
+				do("To be sure to get all of them back, seek to a time before the worker began to fail.")
 		}
 		for _, st := range s.streamsOf(c) { // one by one, because another team may have a queue with this name
 			s.adviseRewind(f, c, st, failures.droppedSince[st.Id])

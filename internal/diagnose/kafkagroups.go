@@ -77,6 +77,23 @@ func (s *Snapshot) consumersByName() map[string]*adminv1.Consumer {
 	return named
 }
 
+// examineKafkaGroups adds what only the coordinator knows about the groups that match.
+func (s *Snapshot) examineKafkaGroups(found *Findings, match func(KafkaGroup) bool) {
+	asked := make(map[string]bool)
+	for _, g := range s.kafkaGroups() {
+		if match(g) {
+			asked[KindConsumer+" "+g.Name] = true
+		}
+	}
+	*found = append(*found, slices.DeleteFunc(s.ofKafkaGroups(), func(f Finding) bool { return !asked[f.About] })...)
+}
+
+func (s *Snapshot) ofKafkaGroups() Findings {
+	found := s.uncommitted()
+	s.examineMixedGroups(&found)
+	return found
+}
+
 // uncommitted returns the findings about Kafka groups before their first commit. No partition knows such a group.
 func (s *Snapshot) uncommitted() (found Findings) {
 	if s.Unanswered {

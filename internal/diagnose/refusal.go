@@ -140,6 +140,10 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case ReasonNoResponders:
 		f.do("Start the service that should reply, or correct the subject. If a stream should store it, add it to the subjects of one:", "stream", "ls")
 	case wire.CodeOverloaded.String():
+		if strings.HasPrefix(t.Words, "no leader") {
+			f.do("The client retries until the partition has a leader. See whether all nodes run:", "cluster", "status")
+			return
+		}
 		if strings.Contains(t.Words, "limit of open files") {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
 		}

@@ -36,8 +36,8 @@ func (s *Snapshot) examine(t Target) *Report {
 			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
 		} else if slices.Contains(s.Targets(), t) {
 			r.State = "a Kafka group with members; no committed offset is known"
-			*found = append(*found, slices.DeleteFunc(s.uncommitted(), func(f Finding) bool { return f.About != r.About })...)
 		}
+		s.examineKafkaGroups(found, func(g KafkaGroup) bool { return g.Name == t.Name })
 	case KindNode:
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.About() == t.String() }); i >= 0 {
 			s.whyNode(r, s.Nodes[i])
@@ -72,11 +72,10 @@ func (s *Snapshot) whyCluster(r *Report) {
 	examineMoves(&r.Findings, s.Streams)
 	s.examineCopying(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
-	r.Findings = append(r.Findings, s.uncommitted()...)
+	r.Findings = append(r.Findings, s.ofKafkaGroups()...)
 	s.examineChurn(&r.Findings)
 	s.examineResets(&r.Findings)
 	s.examineSlowReaders(&r.Findings)
-	s.examineMixedGroups(&r.Findings)
 	s.examineUnstored(&r.Findings, s.Streams)
 	s.examineUnmatched(&r.Findings, s.Streams)
 	for _, st := range s.Deleted {
@@ -118,6 +117,7 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 	s.examineStreams(&r.Findings, []*Stream{st})
 	s.examineRetention(&r.Findings, st)
 	s.examineConsumers(&r.Findings, st.Consumers)
+	s.examineKafkaGroups(&r.Findings, func(g KafkaGroup) bool { return slices.Contains(g.Streams, st.Id) })
 }
 
 func (s *Snapshot) whySubject(r *Report, filter string) {
