@@ -253,7 +253,7 @@ var troubles = []trouble{
 			w.cutOff(2)
 			return func(diagnose.Findings) { w.network.Heal() }
 		}},
-	{name: "the node that is asked is cut off", asked: 2, finds: []string{"no-quorum node 3"}, says: []string{"Node 3 is cut off", "Repair the network"},
+	{name: "the node that is asked is cut off", asked: 2, finds: []string{"no-quorum node 3"}, says: []string{"Node 3 is cut off", "repair the network"},
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.cutOff(2)
 			return func(diagnose.Findings) { w.network.Heal() }

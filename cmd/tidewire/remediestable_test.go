@@ -51,6 +51,11 @@ var remedies = []remedy{
 		p.do("stream create orders", "quota set shop --publish-bytes 1000")
 		p.as(p.ok("token", "create", "shop")).pubs("orders.new", strings.Repeat(strings.Repeat("x", 1000)+" ", 4))
 	}},
+	{kind: "quota-reached", form: "quota set --read-bytes", secure: true, atOnce: true, slow: true, plant: func(p *patient) {
+		p.do("stream create orders", "quota set shop --read-bytes 1000", "acl allow shop read orders.**")
+		p.pubs("orders.new", strings.Repeat(strings.Repeat("x", 1000)+" ", 4))
+		p.as(p.ok("token", "create", "shop")).says("sub orders.new --from first --count 4")
+	}},
 	{kind: "quota-reached", form: "quota set --streams", secure: true, atOnce: true, plant: func(p *patient) {
 		p.do("quota set shop --streams 1")
 		shop := p.as(p.ok("token", "create", "shop"))

@@ -51,7 +51,7 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	case c.Queue == nil && st.hotShare(worst.GetPartition()) > 0:
 		f.because("Partition %s/%d gets %.0f%% of the stream's records, probably for a hot key. Only one member reads it, so more members do not help.",
 			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).do("Have the publishers spread their keys, or make its program faster.")
-	case c.Queue == nil && len(c.Members) > 1 && worst.GetOwner() != "" && float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
+	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) && float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
 			do("Look at that member and its machine. See its partitions:", "consumer", "show", c.Name)
 	case shares && st != nil && worst.Crowding > 0:
@@ -63,6 +63,10 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
 	}
 	return f
+}
+
+func hasOtherOwner(c *adminv1.Consumer, member string) bool {
+	return slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return p.Owner != "" && p.Owner != member })
 }
 
 // lagOf returns the lag in the partitions of one member.

@@ -130,13 +130,14 @@ func (s *Snapshot) examineChurn(found *Findings) {
 
 // examineResets finds hosts whose connections keep being reset, unless a failing node or network explains that.
 func (s *Snapshot) examineResets(found *Findings) {
-	ids, hosts := hostsOf(slices.DeleteFunc(tallies(s.Nodes, ClientReset, byCause), func(t *tally) bool {
+	all := slices.DeleteFunc(tallies(s.Nodes, ClientReset, byCause), func(t *tally) bool {
 		return !t.repeats(resetSteps) || time.Duration(t.steps()[resetSteps-1])*FailureStep >= resetPeriod
-	}))
+	})
+	ids, hosts := hostsOf(all)
 	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
-		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending with a TCP reset.",
+		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending abruptly.",
 			namesOfNodes(ids), prose.SomeNames(hosts)).
-			because("A firewall, NAT or load balancer resets them, or the clients crash or time out.").
-			do("Check the timeouts of the devices between them, and the logs of the clients.")
+			because("%s A proxy, firewall or NAT closes them, or the clients crash or time out.", all[0].Words).
+			do("Raise the idle timeouts of the devices between them, or have the clients ping more often. Look in the logs of the clients.")
 	}
 }

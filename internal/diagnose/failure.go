@@ -30,7 +30,7 @@ const (
 	AckLimit    = "ack_limit"    // a NATS consumer is at its max_ack_pending, which Failure.Words has
 	Conflict    = "conflict"     // the condition of a publish does not hold
 	Rewound     = "rewound"      // the offset of a consumer has moved far back in a partition
-	ClientReset = "client_reset" // a connection has ended with a TCP reset; Cause.Client is the host
+	ClientReset = "client_reset" // a connection has ended abruptly; Cause.Client is the host
 	ClientSlow  = "client_slow"  // a connection is lossy or congested; Cause.Client is the host
 	Matched     = "matched"      // a sampled record matches the filter of a consumer
 	Unmatched   = "unmatched"    // it matches none; Failure.Words is its subject

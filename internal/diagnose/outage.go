@@ -16,9 +16,11 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	catalog := s.catalog()
 	switch {
 	case s.isolated():
-		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked), "Node %d is cut off: it reaches no other node.", s.Asked).unsettling().
-			because("Connections to the others get no reply at all. They may go on without it, unless their machines are off.").
-			do("Repair the network of its machine.").do("Ask another node what works:", "why", "--server", s.Addresses()[1])
+		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked),
+			"Node %d is cut off, or the other machines are off: it reaches no other node.", s.Asked).unsettling().
+			because("Connections to the others get no reply at all, so it has no majority. It cannot tell which side has failed.").
+			do("Ask another node. If that answers, repair the network of this one:", "why", "--server", s.Addresses()[1]).
+			do("If none answers, the cluster has lost its majority. Check the power and the network of those machines, and start their nodes.")
 	case s.examineCatalogDoubt(found):
 		return // the node may not know who votes
 	case !s.commits(catalog):

@@ -82,6 +82,9 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	return false
 }
 
+// Distrusts begins the words of a handshake that the client has ended.
+const Distrusts = "the client seems to reject the certificate of the node"
+
 const offsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
@@ -134,6 +137,10 @@ func explainRefusal(found *Findings, level string, t *tally) {
 		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
 	switch t.Reason {
 	case ReasonTLS:
+		if strings.HasPrefix(t.Words, Distrusts) {
+			f.do("Give the client the ca.crt of this cluster. Check that it dials a name or address in the node's certificate, and its clock.")
+			return
+		}
 		f.do("Give the client TLS, the CA of the cluster, and a valid certificate or token.")
 	case ReasonSlowReader:
 		f.do("Make the client read faster, or reduce its prefetch.")

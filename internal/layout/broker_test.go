@@ -18,7 +18,7 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
-	"memory", "sys", "filecache", "sniff", "frontend/httprules", "roster", "failures", "quota", "subjectindex", "timeindex", "unusual",
+	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "roster", "quota", "subjectindex", "timeindex", "unusual",
 	"streamrules", "scope", "frontend/calls", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
 	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",

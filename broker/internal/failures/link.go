@@ -37,11 +37,18 @@ func (b *Book) ConnectionEnded(id *auth.Identity, err error) {
 	}
 }
 
-// ClientEnded is ConnectionEnded for a native, Kafka or NATS connection that began at since. It also counts a reset,
-// unless that comes early: health checks and short commands often end so.
+// ClientEnded is ConnectionEnded for a native, Kafka or NATS connection that began at since. It also counts a reset.
 func (b *Book) ClientEnded(id *auth.Identity, since time.Time, err error) {
-	if b.ConnectionEnded(id, err); errors.Is(err, syscall.ECONNRESET) && time.Since(since) >= 3*time.Second {
-		b.Add(ofHost(diagnose.ClientReset, id.Remote.Addr(), ""))
+	if b.ConnectionEnded(id, err); errors.Is(err, syscall.ECONNRESET) {
+		b.CutIfOld(id, since, "The last one ended with a TCP reset.")
+	}
+}
+
+// CutIfOld counts a connection that has ended abruptly, unless since was just now: health checks and short commands
+// often end so. how is a sentence.
+func (b *Book) CutIfOld(id *auth.Identity, since time.Time, how string) {
+	if time.Since(since) >= 3*time.Second {
+		b.Add(ofHost(diagnose.ClientReset, id.Remote.Addr(), how))
 	}
 }
 

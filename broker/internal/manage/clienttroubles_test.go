@@ -3,6 +3,8 @@
 package manage_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -201,4 +203,30 @@ func TestFullStreamAndSlowSubscriber(t *testing.T) {
 	elapse(time.Minute)
 	wantFinding(t, n, "client-refused", "SLOW_READER")
 	wantFinding(t, n, "stream-full")
+}
+
+func TestIdleSubscriberKeepsBeingClosed(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	for range 4 {
+		wantFinding(t, n, "client-reconnects")
+		c := ConnectNATS(t, n, "", nil)
+		c.Expect("PONG")
+		elapse(diagnose.FailureStep)
+		_ = c.Conn.Close()
+		elapse(time.Second)
+	}
+	wantFinding(t, n, "client-reconnects", "was idle when its connection closed")
+}
+
+func TestClientWithAnotherCA(t *testing.T) {
+	t.Parallel()
+	n := StartSecure(t, NewCA(t))
+	for range 3 {
+		if c, err := tls.Dial("tcp", n.Addr().String(), &tls.Config{RootCAs: x509.NewCertPool()}); err == nil {
+			t.Fatal("the client trusts the node", c.Close())
+		}
+		elapse(diagnose.FailureStep)
+	}
+	wantFinding(t, n, "client-refused", diagnose.Distrusts, "ca.crt")
 }

@@ -112,9 +112,7 @@ func (c *conn) read() {
 		}
 		n, err := c.socket.Read(buf[have:])
 		if err != nil {
-			if c.client != nil {
-				c.server.failures.ClientEnded(&c.identity, c.since, err)
-			}
+			c.countEnd(err)
 			return
 		}
 		now := time.Now()

@@ -3,6 +3,7 @@ package nats
 import (
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"time"
 
@@ -35,6 +36,22 @@ func (c *conn) refusedWith(what string, err error) {
 		reason = we.Code.String()
 	}
 	c.refused(reason, fmt.Sprintf("%s: %v", what, err))
+}
+
+// countEnd counts how a client's connection has ended. A proxy closes an idle one in order, and the subscriber then
+// misses messages.
+func (c *conn) countEnd(err error) {
+	if c.client == nil {
+		return
+	}
+	c.mu.Lock()
+	subscribes := len(c.subs) > 0
+	c.mu.Unlock()
+	if subscribes && errors.Is(err, io.EOF) {
+		c.server.failures.CutIfOld(&c.identity, time.Unix(0, c.heard.Load()),
+			fmt.Sprintf("The NATS subscriber %q was idle when its connection closed, and misses messages until it reconnects.", c.client.Name()))
+	}
+	c.server.failures.ClientEnded(&c.identity, c.since, err)
 }
 
 // readsSlowly counts a client that does not keep up with its messages. Any goroutine may call it.
