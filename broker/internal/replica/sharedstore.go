@@ -16,6 +16,7 @@ import (
 // Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not mounted. So the
 // records of a chunk stay on the disks until the replicas have seen its object themselves:
 //
+//   - The leader stores an object only beside the earlier ones of its partition (SeesEarlier).
 //   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not (SeenByReplicas).
 //   - Each replica looks again before it drops its copy (Release). That also covers a replica that was away.
 
@@ -60,6 +61,26 @@ func (rs *Replicas) answerChunks(_ context.Context, group uint64) ([]tier.Chunk,
 // errUnseen is the error for a node that does not find an object.
 func errUnseen(node uint64, why string) error {
 	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the store of tiering.store: %s", node, why)
+}
+
+// ErrOtherStore means that the store is not the one to which a partition has moved its records so far.
+var ErrOtherStore = errors.New("the store lacks the earlier objects of the partition, so check that tiering.store is unchanged and is mounted")
+
+// SeesEarlier returns ErrOtherStore if the store has neither the newest nor the oldest object of a partition.
+func (rs *Replicas) SeesEarlier(ctx context.Context, p *Partition) error {
+	chunks := p.Tier.State().Chunks
+	if len(chunks) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, seeTime)
+	defer cancel()
+	for _, c := range []tier.Chunk{chunks[len(chunks)-1], chunks[0]} {
+		// A corrupt object also shows that this is the store, and an outage fails the upload.
+		if err := tier.See(ctx, rs.Tiering.Store, p.Tier.Object(&c), c.Bytes); !errors.Is(err, objects.ErrNotFound) {
+			return nil
+		}
+	}
+	return ErrOtherStore
 }
 
 // SeenByReplicas returns nil if the leader may commit a chunk whose object it has stored and read back.

@@ -37,7 +37,7 @@ func (jb *Jobs) KeepTiers() {
 				continue
 			}
 			jb.replicas.Tiering.Failures.Add(1)
-			up = up && errors.Is(err, storage.ErrCorrupt) // that stops only this partition
+			up = up && (errors.Is(err, storage.ErrCorrupt) || errors.Is(err, replica.ErrOtherStore)) // that stops only this partition
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
@@ -109,6 +109,9 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *cluster.Stream, up bool)
 func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
 		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
+	}
+	if err := jb.replicas.SeesEarlier(jb.Ctx, p); err != nil {
+		return err
 	}
 	chunk, data, err := tier.MakeAround(p.Raft.Log(), from, to, time.Now(), p.MayLeaveOut)
 	if err != nil {

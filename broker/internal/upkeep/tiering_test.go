@@ -96,6 +96,30 @@ func TestTieringStops(t *testing.T) {
 	}
 }
 
+// An object in the bare mount point of the store would be hidden once the volume is back.
+func TestTieringWithoutMount(t *testing.T) {
+	t.Parallel()
+	store, dir := filepath.Join(t.TempDir(), "store"), t.TempDir()
+	n := StartNode(t, dir, Tiers(store))
+	st := TieredStream(t, n)
+	count := PublishMany(t, n, 0, 1500)
+	AwaitMoved(t, []*node.Node{n}, st)
+	StopNode(t, n)
+	if err := errors.Join(os.Rename(store, store+".volume"), os.Mkdir(store, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	n = StartNode(t, dir, Tiers(store))
+	count = PublishMany(t, n, count, 1500)
+	Eventually(t, "the node reports it", func() bool { return strings.Contains(n.Replicas.Tiering.WhyUnmoved(), "is mounted") })
+	StopNode(t, n)
+	if err := errors.Join(os.RemoveAll(store), os.Rename(store+".volume", store)); err != nil {
+		t.Fatal(err)
+	}
+	n = StartNode(t, dir, Tiers(store))
+	AwaitMoved(t, []*node.Node{n}, st)
+	CheckAll(t, n, st, count)
+}
+
 // A damaged object is never served, and the reader learns which one it is.
 func TestTieringDamage(t *testing.T) {
 	store := filepath.Join(t.TempDir(), "store")
