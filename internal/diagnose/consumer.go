@@ -85,7 +85,7 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	var own Findings
-	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineRebalance(&own, c) {
+	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineCoordinated(&own, c) {
 		if s.examineProgress(&own, c); len(own) > 0 && !own.has("consumer-paused") {
 			s.explainObstacles(&own[0], c)
 		}
@@ -101,11 +101,14 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 
 // waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
 func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
-	return slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool {
-		return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.answers(&g, 0) }) ||
-			len(c.Members) > 0 && len(s.stopped(st)) > 0 || // commits and acks need a majority too
-			slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
-	})
+	return slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool { return s.holdsUp(st, len(c.Members) > 0) })
+}
+
+// holdsUp reports whether a stream cannot be read, or cannot store the commits and acks of a consumer with members.
+func (s *Snapshot) holdsUp(st *Stream, members bool) bool {
+	return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.answers(&g, 0) }) ||
+		members && len(s.stopped(st)) > 0 ||
+		slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
 }
 
 func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {

@@ -20,7 +20,14 @@ type KafkaGroup struct {
 	Awaited string        `json:"awaited,omitempty"` // a member for which a rebalance waits
 	Waited  time.Duration `json:"waited,omitempty"`
 	Left    time.Duration `json:"left,omitempty"` // until the rebalance timeout
+
+	Silent    string        `json:"silent,omitempty"` // the member that has sent nothing for longest, if that is at least LongSilence
+	SilentFor time.Duration `json:"silent_for,omitempty"`
+	Session   time.Duration `json:"session,omitempty"` // its timeout
 }
+
+// LongSilence is far longer than the usual heartbeat interval of a member.
+const LongSilence = 20 * time.Second
 
 // firstCommit is how long a group may read before it commits. Kafka Connect commits once a minute.
 const firstCommit = time.Minute + WatchEvery/2
@@ -47,14 +54,22 @@ func (s *Snapshot) isKafka(c *adminv1.Consumer) bool {
 
 func (g *KafkaGroup) waitsLong() bool { return g.Waited >= ShortStall-WatchEvery }
 
-// examineRebalance adds a consumer that is stuck because a rebalance waits for a member, and reports whether it has.
-func (s *Snapshot) examineRebalance(found *Findings, c *adminv1.Consumer) bool {
+// examineCoordinated adds a consumer that is stuck because the coordinator waits for a member, and reports whether it has.
+func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool {
 	if c.MostIdle.GetIdle().AsDuration() < ShortStall || len(c.Members) == 0 {
 		return false
 	}
 	for _, g := range s.kafkaGroups() {
 		if g.waitsLong() && g.is(c) {
 			g.explainWait(found)
+			return true
+		}
+		// A member with rare heartbeats has been silent for less time than the group is stuck.
+		if g.Silent != "" && g.SilentFor+LongSilence >= c.MostIdle.Idle.AsDuration() && g.is(c) {
+			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
+				g.Name, g.Silent, prose.Roughly(g.SilentFor)).
+				because("Its process or host is down, frozen or cut off. It keeps its partitions until its session timeout of %s ends.", prose.Duration(g.Session)).
+				do("Start it again, with the same group.instance.id if it has one. Lower session.timeout.ms so that the others take over sooner.")
 			return true
 		}
 	}
@@ -107,7 +122,7 @@ func (s *Snapshot) uncommitted() (found Findings) {
 		}
 	}
 	for _, st := range s.Streams {
-		busy[st.Id] = st.Activity.PublishedRecords > 0
+		busy[st.Id] = st.Activity.PublishedRecords > 0 && !s.holdsUp(st, true)
 	}
 	for _, g := range s.kafkaGroups() {
 		switch {

@@ -73,6 +73,7 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	case wire.CodeOverloaded.String():
 		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
 			s.lasting(found, false).has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") ||
+			t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).Unread != "" }) ||
 			t.Protocol == "" && found.has("connections-high")
 	case ReasonOther:
 		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return strings.Contains(f.Why, sharedID) })

@@ -255,6 +255,18 @@ func (c *Coordinator) Awaited(group string) (member *JoinRequest, began, deadlin
 	return nil, began, deadline
 }
 
+// Silent returns the member whose last request is oldest, and its time; nil if all have sent one since before.
+func (c *Coordinator) Silent(group string, before time.Time) (member *JoinRequest, heard time.Time) {
+	if g := c.groups[group]; g != nil {
+		for _, m := range g.members {
+			if m.joining == nil && m.syncing == nil && m.heard.Before(before) {
+				member, before = &m.request, m.heard
+			}
+		}
+	}
+	return member, before
+}
+
 // Description is a group at one time.
 type Description struct {
 	State        State
