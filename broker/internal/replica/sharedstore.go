@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -16,7 +18,7 @@ import (
 // Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not mounted. So the
 // records of a chunk stay on the disks until the replicas have seen its object themselves:
 //
-//   - The leader stores an object only beside the earlier ones of its partition (SeesEarlier).
+//   - The leader changes a directory only if that has earlier objects (CheckMounted).
 //   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not (SeenByReplicas).
 //   - Each replica looks again before it drops its copy (Release). That also covers a replica that was away.
 
@@ -63,24 +65,26 @@ func errUnseen(node uint64, why string) error {
 	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the store of tiering.store: %s", node, why)
 }
 
-// ErrOtherStore means that the store is not the one to which a partition has moved its records so far.
-var ErrOtherStore = errors.New("the store lacks the earlier objects of the partition, so check that tiering.store is unchanged and is mounted")
-
-// SeesEarlier returns ErrOtherStore if the store has neither the newest nor the oldest object of a partition.
-func (rs *Replicas) SeesEarlier(ctx context.Context, p *Partition) error {
-	chunks := p.Tier.State().Chunks
-	if len(chunks) == 0 {
+// CheckMounted returns an error if the store is a directory without the newest object of any partition of this node.
+func (rs *Replicas) CheckMounted(ctx context.Context) error {
+	store, missing := rs.Tiering.Store, ""
+	if strings.Contains(store.String(), "://") {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, seeTime)
-	defer cancel()
-	for _, c := range []tier.Chunk{chunks[len(chunks)-1], chunks[0]} {
-		// A corrupt object also shows that this is the store, and an outage fails the upload.
-		if err := tier.See(ctx, rs.Tiering.Store, p.Tier.Object(&c), c.Bytes); !errors.Is(err, objects.ErrNotFound) {
-			return nil
+	for _, p := range rs.Partitions.All() {
+		if chunks := p.Tier.State().Chunks; len(chunks) > 0 && !p.Gone.Load() {
+			newest := &chunks[len(chunks)-1]
+			missing = max(missing, p.Tier.Object(newest))
+			if err := tier.See(ctx, store, p.Tier.Object(newest), newest.Bytes); !errors.Is(err, objects.ErrNotFound) {
+				return nil // a corrupt object is also evidence, and any other error stops the caller too
+			}
 		}
 	}
-	return ErrOtherStore
+	if missing == "" {
+		return nil
+	}
+	return fmt.Errorf("%s lacks the earlier objects, so check that it is mounted. If they are lost for good, create the empty file %s",
+		store, filepath.Join(store.String(), missing))
 }
 
 // SeenByReplicas returns nil if the leader may commit a chunk whose object it has stored and read back.

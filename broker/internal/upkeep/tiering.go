@@ -37,7 +37,7 @@ func (jb *Jobs) KeepTiers() {
 				continue
 			}
 			jb.replicas.Tiering.Failures.Add(1)
-			up = up && (errors.Is(err, storage.ErrCorrupt) || errors.Is(err, replica.ErrOtherStore)) // that stops only this partition
+			up = up && errors.Is(err, storage.ErrCorrupt) // that stops only this partition
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
@@ -110,7 +110,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
 		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
 	}
-	if err := jb.replicas.SeesEarlier(jb.Ctx, p); err != nil {
+	if err := jb.replicas.CheckMounted(jb.Ctx); err != nil {
 		return err
 	}
 	chunk, data, err := tier.MakeAround(p.Raft.Log(), from, to, time.Now(), p.MayLeaveOut)
@@ -148,6 +148,9 @@ func (jb *Jobs) removeDeleted(p *replica.Partition, state *tier.State) error {
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)
 	defer cancel()
+	if err := jb.replicas.CheckMounted(ctx); err != nil {
+		return err
+	}
 	for i := range state.Deleted {
 		if err := jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&state.Deleted[i])); err != nil {
 			return err

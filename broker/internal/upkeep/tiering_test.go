@@ -118,6 +118,21 @@ func TestTieringWithoutMount(t *testing.T) {
 	n = StartNode(t, dir, Tiers(store))
 	AwaitMoved(t, []*node.Node{n}, st)
 	CheckAll(t, n, st, count)
+
+	// The volume is lost for good.
+	if err := errors.Join(os.Rename(store, store+".lost"), os.Mkdir(store, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	PublishMany(t, n, count, 1500)
+	var file string
+	Eventually(t, "the node names a file", func() (ok bool) {
+		_, file, ok = strings.Cut(n.Replicas.Tiering.WhyUnmoved(), "create the empty file ")
+		return ok
+	})
+	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	AwaitMoved(t, []*node.Node{n}, st)
 }
 
 // A damaged object is never served, and the reader learns which one it is.
