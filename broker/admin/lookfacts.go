@@ -38,7 +38,7 @@ func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool)
 		for i := range n.Failures {
 			f := &n.Failures[i]
 			// The reason for a Kafka refusal is written for operators, and may name other users.
-			if f.Filters != nil && !v.reads(f.Filters) || f.Code != "" && f.Topic == "" && !v.clients {
+			if f.Filters != nil && !v.reads(f.Filters) || f.Code != "" && f.Code != diagnose.OffsetOutOfRange && f.Topic == "" && !v.clients {
 				f.Words = ""
 			}
 		}

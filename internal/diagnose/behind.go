@@ -78,18 +78,3 @@ func lagOf(c *adminv1.Consumer, member string) (records uint64) {
 	}
 	return records
 }
-
-// busyElsewhere reports whether the owner of a group's most idle partition is working off the backlog of another one.
-// Kafka clients process a large fetch of one partition before the next.
-func (s *Snapshot) busyElsewhere(c *adminv1.Consumer) bool {
-	return c.Queue == nil && c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && s.storedFor(p) >= ShortStall
-	})
-}
-
-// worksElsewhere reports whether the owner of a group's most idle partition seems to commit in another one.
-func worksElsewhere(c *adminv1.Consumer) bool {
-	return c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
-	})
-}

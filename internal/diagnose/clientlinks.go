@@ -70,7 +70,7 @@ func constant(nodes []*Node, kind string) []*tally {
 func (s *Snapshot) examineSlowReaders(found *Findings) {
 	for _, t := range constant(s.Nodes, ReaderLags) {
 		found.add(levelWarning, "client-reads-slowly", "cluster", "The %s reads more slowly than its messages arrive.", t.who()).
-			because("They wait in %s. If too many do, the node disconnects it as a slow consumer, and core NATS messages are lost.", t.where()).
+			because("The messages wait in %s. At a limit, the node disconnects it as a slow consumer, and core NATS messages are lost.", t.where()).
 			do("Make the client or its network faster, spread the messages over a queue group, or use a pull consumer with small batches.")
 	}
 }

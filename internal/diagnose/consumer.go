@@ -129,7 +129,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
 			do("Give the right back, or have a NATS client with the rights create the consumer again. It keeps its position.")
-	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)): // it commits a little as it leaves
+	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)) && !failures.mayDeploy():
+		// It commits a little as it leaves.
 		explainRebalances(found, &failures.exits).because("It has %s. %s", s.left(c), pollTimeout).
 			do("If so, raise max.poll.interval.ms, or take smaller batches.")
 	case absent && slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining):
@@ -147,11 +148,12 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		}
 		f.do("See where it is full:", "consumer", "show", c.Name)
 	case len(blocked) > 0 && failures.allFail(c, blocked):
-		s.explainAllFail(found, c, &failures.redelivered)
+		s.explainAllFail(found, c, &failures.redelivered, blocked[0])
 	case len(blocked) > 0:
 		s.explainBlocked(found, c, blocked)
-	case idle >= patience && !restarts && s.busyElsewhere(c):
-		s.explainBehind(found, c)
+	case idle >= patience && !restarts && idle < FailureWindow && s.busyElsewhere(c):
+		s.explainBehind(found, c).because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
+			c.MostIdle.Stream, c.MostIdle.Partition, prose.Roughly(idle))
 	case idle >= patience, restarts && c.Queue == nil:
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
@@ -275,62 +277,6 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 		said += fmt.Sprintf(", last with %q", r.LastError)
 	}
 	return said
-}
-
-// explainStuck adds a consumer whose members finish nothing in a partition.
-func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
-	p := c.MostIdle
-	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
-		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
-	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
-		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
-			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
-			return
-		}
-	}
-	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
-	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
-	switch failures := s.failuresOf(c); {
-	case failures.replaced.continues():
-		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
-			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
-		return
-	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
-		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
-			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
-			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:", "consumer", "show", c.Name)
-		return
-	case failures.exitsWithin(p.Idle.AsDuration()):
-		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
-			offset, failures.exits.lastExit())
-	case len(c.Members) == 0:
-		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
-	case c.Queue == nil && p.Owner != "" && len(stuck) > 1 && c.Speed == 0:
-		f.because("Its members are connected, but commit in none of its %d partitions with a backlog, so they do not commit at all, or hang. "+
-			"Each rebalance or restart delivers that backlog again.", len(stuck)).
-			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
-			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
-		return
-	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c):
-		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, or keeps retrying the record at offset %d.",
-			p.Owner, offset)
-	case c.Queue == nil && p.Owner != "":
-		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
-	case c.Queue == nil && c.Speed > 0:
-		explainUnread(f, c)
-		return
-	case p.InFlight > 0 || p.Waiting > 0:
-		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
-	default:
-		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
-	}
-	if len(stuck) > 1 {
-		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
-	}
-	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
-	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
-		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
-	}
 }
 
 // examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.

@@ -92,6 +92,11 @@ func (c *consumerFailures) exitsWithin(last time.Duration) bool {
 
 const pollTimeout = "A running Kafka client leaves if it does not poll within max.poll.interval.ms."
 
+// mayDeploy reports whether the exits could be those of a rolling deployment.
+func (c *consumerFailures) mayDeploy() bool {
+	return c.rebalances.Total > 0 && !c.exits.repeats(churnSteps)
+}
+
 // leavesByItself reports whether the members that have left are Kafka clients that said so.
 func (c *consumerFailures) leavesByItself() bool {
 	return c.exits.Protocol == "kafka" && c.lost.Total == 0 && c.exits.Reason != MemberReplaced
@@ -234,9 +239,10 @@ func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.Consu
 		f.redelivered.within(c.MostIdle.GetIdle().AsDuration()) > 3*oldest
 }
 
-func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally) {
+func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally, p *adminv1.ConsumerPartition) {
 	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck: its workers get many records, and ack none.", c.Name).
-		because("It has %s, and %s %s. So no single record seems to be the cause.", s.left(c),
-			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period()).lastError(redelivered).
+		because("It has %s, and %s %s. So all records fail, unless one fails each batch; the oldest is at offset %d of %s/%d.", s.left(c),
+			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period(), p.Oldest.Offset, p.Stream, p.Partition).
+		lastError(redelivered).
 		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:", "consumer", "show", c.Name)
 }

@@ -25,7 +25,7 @@ const (
 	LinkLost     = "link_lost"     // the connection to another node
 )
 
-// These kinds also occur in normal work, so only findings use them.
+// Only findings use these kinds. Most also occur in normal work, so the metric leaves them out.
 const (
 	AckLimit    = "ack_limit"    // a NATS consumer is at its max_ack_pending, which Failure.Words has
 	Conflict    = "conflict"     // the condition of a publish does not hold
@@ -35,6 +35,7 @@ const (
 	Matched     = "matched"      // a sampled record matches the filter of a consumer
 	Unmatched   = "unmatched"    // it matches none; Failure.Words is its subject
 	ReaderLags  = "reader_lags"  // messages wait for a NATS client
+	JoinsAsNew  = "joins_as_new" // a node without data, at the address of a member, could not join
 	ShortLived  = "short_lived"  // a connection has ended within FailureStep; Cause.Client is the host
 )
 

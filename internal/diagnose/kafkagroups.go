@@ -22,6 +22,7 @@ type KafkaGroup struct {
 	Left    time.Duration `json:"left,omitempty"` // until the rebalance timeout
 
 	Silent    string        `json:"silent,omitempty"` // the member that has sent nothing for longest, if that is at least LongSilence
+	SilentID  string        `json:"silent_id,omitempty"`
 	SilentFor time.Duration `json:"silent_for,omitempty"`
 	Session   time.Duration `json:"session,omitempty"` // its timeout
 }
@@ -64,11 +65,10 @@ func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool
 			g.explainWait(found)
 			return true
 		}
-		// A member with rare heartbeats has been silent for less time than the group is stuck.
-		if g.Silent != "" && g.SilentFor+LongSilence >= c.MostIdle.Idle.AsDuration() && g.is(c) {
+		if g.Silent != "" && g.SilentID == c.MostIdle.Owner && g.is(c) {
 			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
 				g.Name, g.Silent, prose.Roughly(g.SilentFor)).
-				because("Its process or host is down, frozen or cut off. It keeps its partitions until its session timeout of %s ends.", prose.Duration(g.Session)).
+				because("Its process or host is down, frozen or partitioned. It keeps its partitions until its session timeout of %s ends.", prose.Duration(g.Session)).
 				do("Start it again, with the same group.instance.id if it has one. Lower session.timeout.ms so that the others take over sooner.")
 			return true
 		}

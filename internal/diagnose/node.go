@@ -92,7 +92,10 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
-	switch failed := s.lastWords(n); {
+	switch failed, empty := s.lastWords(n), s.ofPeer(JoinsAsNew, n); {
+	case empty.Total > 0 && n.HeardTime != nil && empty.Ago < s.Now.Sub(n.HeardTime.AsTime()):
+		f.because("A node with an empty data directory has asked to join from its address, last %s ago.", prose.Roughly(empty.Ago)).
+			do("Stop that process, check that its data volume is mounted and that --data is right, and start it again.")
 	case failed != nil && n.HeardTime != nil && failed.Ago < s.Now.Sub(n.HeardTime.AsTime())+FailureStep: // it has not run since
 		f.because("It does not run: it has exited with %s, %s.", failed.Reason, failed.Words).
 			do("Fix that, and start it again. Its log has the details:", "explain", failed.Reason)
@@ -110,6 +113,9 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		f.because("It is cut off from the other nodes, or its machine is off: connections to it get no reply at all.").
 			do("Repair the network to its machine, or start the machine and the node.").
 			do("If it answers you, only the network between the nodes is cut:", "why", "--server", n.Address)
+	}
+	if lost := s.ofPeer(LinkLost, n); lost.continues() {
+		f.because("It keeps coming back and failing again: its connections have broken repeatedly %s.", lost.period())
 	}
 	s.explainWeakened(f, n)
 	switch {

@@ -90,12 +90,20 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 	report(levelNote, "node-crashed", "The process of %s has crashed or was killed in the last hour.", crashed)
 }
 
-// lastWords returns the last error with which a node has exited, or nil.
-func (s *Snapshot) lastWords(n *Node) *tally {
-	for _, t := range tallies(s.Nodes, PeerFailed, byCause) {
+// ofPeer sums the failures of a kind that the other nodes have counted for a node.
+func (s *Snapshot) ofPeer(kind string, n *Node) *tally {
+	for _, t := range tallies(s.Nodes, kind, func(c Cause) Cause { return Cause{Peer: c.Peer} }) {
 		if t.Peer == n.Id {
 			return t
 		}
+	}
+	return new(tally)
+}
+
+// lastWords returns the last error with which a node has exited, or nil.
+func (s *Snapshot) lastWords(n *Node) *tally {
+	if t := s.ofPeer(PeerFailed, n); t.Total > 0 {
+		return t
 	}
 	return nil
 }
@@ -133,9 +141,12 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 		}
 	}
 	if len(ids) > 0 {
-		found.addShared(levelWarning, "node-flapping", ids, "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
+		f := found.addShared(levelWarning, "node-flapping", ids, "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
+		if len(ids) == 1 && most > 1 && !s.Node(ids[0]).Drained {
+			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", ids[0])
+		}
 	}
 }
 

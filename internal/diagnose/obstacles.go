@@ -12,6 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file looks for the cause of a consumer's lag outside its own state: in failures, quotas and other consumers.
+
 // explainObstacles adds to a finding about a consumer's progress what holds it up, other than its own code.
 func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	if t := s.refusalOf(c); t != nil {
@@ -65,7 +67,7 @@ func (s *Snapshot) slowHosts(c *adminv1.Consumer) (hosts []string, sure bool) {
 	for _, g := range s.kafkaGroups() {
 		if g.is(c) && len(g.Hosts) > 0 {
 			hosts = slices.DeleteFunc(hosts, func(host string) bool { return !slices.Contains(g.Hosts, host) })
-			return hosts, len(hosts) > 0
+			return hosts, len(hosts) == len(g.Hosts)
 		}
 	}
 	return hosts, false
@@ -114,22 +116,6 @@ var consumerInText = regexp.MustCompile(`(?:group|consumer|queue) "?([^\s",:]*[^
 func (t *tally) names(consumer string) bool {
 	return strings.Contains(t.Words, consumer) &&
 		slices.ContainsFunc(consumerInText.FindAllStringSubmatch(t.Words, -1), func(m []string) bool { return m[1] == consumer })
-}
-
-// explainUnread explains a group that works, except in partitions that no member owns.
-func explainUnread(f *Finding, c *adminv1.Consumer) {
-	var unread []string
-	since := " It is still at offset 0 there, as in added partitions."
-	for _, p := range c.PartitionStates {
-		if p.Owner == "" && p.Idle.AsDuration() >= ShortStall {
-			if unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition)); p.Position > 0 {
-				since = ""
-			}
-		}
-	}
-	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
-		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
-			"partitions that they assign. See all partitions:", "consumer", "show", c.Name)
 }
 
 // leftBehind reports whether the last member of a group has left other groups of the same stream, at different times.

@@ -135,7 +135,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
 		s.adviseMending(f, streams, groups).Streams = stopped
 		if len(few) > 0 && len(s.Nodes) >= 3 && s.commits(s.catalog()) {
-			f.because("With fewer than three replicas, a partition cannot do without any node: %s.", prose.SomeNames(few)).
+			f.because("With fewer than three replicas, a partition stops if one fails: %s.", prose.SomeNames(few)).
 				do("When they work again, give these streams three replicas.")
 		}
 	}

@@ -86,11 +86,12 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 // Distrusts begins the words of a handshake that the client has ended.
 const Distrusts = "the client seems to reject the certificate of the node"
 
-const offsetOutOfRange = "OFFSET_OUT_OF_RANGE"
+// OffsetOutOfRange is a Kafka error. Its words concern only a stream that the client may read.
+const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
 func (t *tally) mayLose() bool {
-	return t.Reason == ReasonSlowReader && t.Protocol == "nats" || t.Code == offsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
+	return t.Reason == ReasonSlowReader && t.Protocol == "nats" || t.Code == OffsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
 }
 
 // misses reports whether a client keeps being refused because a stream is deleted.
@@ -161,7 +162,7 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case wire.CodeAuth.String():
 		f.do("Give the client a valid token or certificate, and restart it if it still uses an old one. See the valid tokens:", "token", "ls")
 	case ReasonOther:
-		if t.Code == offsetOutOfRange {
+		if t.Code == OffsetOutOfRange {
 			f.do("The client continues at auto.offset.reset, so it may have skipped or repeated records. " +
 				"Find out where its offset came from, and seek it to the time of the last record that it has processed.")
 			return

@@ -22,7 +22,7 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		}
 		st, m := streams[i], matched[j]
 		earlier := t.Total - t.within(m.Ago+2*FailureStep)
-		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 2+10*earlier {
+		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 4+10*earlier {
 			continue
 		}
 		var filters []string
@@ -31,7 +31,7 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		}
 		f := found.add(levelWarning, "stream-unmatched", st.About(), "The new records of stream %s match no consumer's filter, but did until %s ago.",
 			st.Name, prose.Roughly(m.Ago)).because("Consumer %s.", prose.SomeNames(filters)).
-			do("Correct the subject or the filter. The stream keeps these records, and a seek delivers them after a change of the filter.")
+			do("Correct the subject or the filter. After a change of the filter, a seek delivers the records that retention has kept; interest retention keeps none.")
 		if t.Words != "" {
 			f.because("A new record has the subject %s.", t.Words)
 		}

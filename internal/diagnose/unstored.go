@@ -85,7 +85,7 @@ func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
 			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),
 				prose.Plural(t.within(FailureWindow), "time"), t.period()).
 			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, acks of its consumers also make room.").
-			do("Or set discard: old, which deletes the oldest records.")
+			do("Or set discard: old, which deletes the oldest records, including unacked ones.")
 	}
 	return true
 }

@@ -138,7 +138,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.Partition == nil { // an operator has dealt with them
 		cs.Failures.Forget(func(f *diagnose.Cause) bool {
-			return f.Consumer == c.Name && f.Kind != diagnose.Rewound && slices.Contains(c.Streams, f.Stream)
+			return (f.Consumer == c.Name && f.Kind != diagnose.Rewound || f.Kind == diagnose.Matched) && slices.Contains(c.Streams, f.Stream)
 		})
 	}
 	return all, nil

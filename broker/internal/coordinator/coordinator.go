@@ -256,15 +256,15 @@ func (c *Coordinator) Awaited(group string) (member *JoinRequest, began, deadlin
 }
 
 // Silent returns the member whose last request is oldest, and its time; nil if all have sent one since before.
-func (c *Coordinator) Silent(group string, before time.Time) (member *JoinRequest, heard time.Time) {
+func (c *Coordinator) Silent(group string, before time.Time) (id string, member *JoinRequest, heard time.Time) {
 	if g := c.groups[group]; g != nil {
 		for _, m := range g.members {
 			if m.joining == nil && m.syncing == nil && m.heard.Before(before) {
-				member, before = &m.request, m.heard
+				id, member, before = m.id, &m.request, m.heard
 			}
 		}
 	}
-	return member, before
+	return id, member, before
 }
 
 // Description is a group at one time.

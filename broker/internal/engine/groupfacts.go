@@ -23,8 +23,8 @@ func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
 				if m, began, deadline := t.Awaited(key); m != nil {
 					g.Awaited, g.Waited, g.Left = failures.Shown(nameMember(m)), now.Sub(began), max(deadline.Sub(now), 0)
 				}
-				if m, heard := t.Silent(key, now.Add(-diagnose.LongSilence)); m != nil {
-					g.Silent, g.SilentFor, g.Session = failures.Shown(nameMember(m)), now.Sub(heard), m.Session
+				if id, m, heard := t.Silent(key, now.Add(-diagnose.LongSilence)); m != nil {
+					g.SilentID, g.Silent, g.SilentFor, g.Session = id, failures.Shown(nameMember(m)), now.Sub(heard), m.Session
 				}
 				all, members = append(all, g), append(members, t.Describe(key).Members)
 			}

@@ -215,6 +215,7 @@ func TestIdleSubscriberKeepsBeingClosed(t *testing.T) {
 		wantFinding(t, n, "client-reconnects")
 		c := ConnectNATS(t, n, "", nil)
 		c.Expect("PONG")
+		c.Say("SUB news 7\r\n")
 		elapse(diagnose.FailureStep)
 		_ = c.Conn.Close()
 		elapse(time.Second)

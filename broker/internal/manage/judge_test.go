@@ -112,7 +112,7 @@ func TestReadyBesideLostStream(t *testing.T) {
 	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *env.Config) { c.Address, c.Replace = address, 3 })
 	Eventually(t, "the finding names the lost copy", func() bool {
 		return strings.Contains(strings.Join(Problems(t, nodes[0]), " "), "but node 3 has lost its copy. With fewer than three replicas, "+
-			"a partition cannot do without any node: pairs has 2 replicas. Keep the data directories of all nodes, "+
+			"a partition stops if one fails: pairs has 2 replicas. Keep the data directories of all nodes, "+
 			"because one may have the only good copy. If the missing replicas are lost for good")
 	})
 	AwaitHTTP(t, again, "/readyz?replicas", http.StatusOK, "ok")

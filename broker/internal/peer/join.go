@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -152,6 +153,11 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		we.Bits |= wire.ErrorEndsConnection
 		_, _ = c.Write(we.AppendTo(nil, 0))
 		ps.guard.Audit.Refused(who, actionJoin, "", err)
+		for id, m := range ps.Catalog.State().Nodes {
+			if m.Address == request.Address {
+				ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.JoinsAsNew, Peer: id}})
+			}
+		}
 		ps.Log.Warn("a node that wants to join is refused", zap.Stringer("address", c.RemoteAddr()), zap.Error(err))
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -45,7 +46,10 @@ func (c *conn) countEnd(err error) {
 		return
 	}
 	c.mu.Lock()
-	subscribes := len(c.subs) > 0
+	subscribes := false
+	for _, s := range c.subs {
+		subscribes = subscribes || !protocol.Inbox([]byte(s.filter))
+	}
 	c.mu.Unlock()
 	if subscribes && errors.Is(err, io.EOF) {
 		c.server.failures.CutIfOld(&c.identity, time.Unix(0, c.heard.Load()),

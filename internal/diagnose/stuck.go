@@ -1,0 +1,96 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// explainStuck adds a consumer whose members finish nothing in a partition.
+func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
+	p := c.MostIdle
+	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
+		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
+		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
+			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
+			return
+		}
+	}
+	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
+	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
+	switch failures := s.failuresOf(c); {
+	case failures.replaced.continues():
+		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
+			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
+		return
+	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
+		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
+			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
+			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:", "consumer", "show", c.Name)
+		return
+	case failures.exitsWithin(p.Idle.AsDuration()):
+		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
+			offset, failures.exits.lastExit())
+	case len(c.Members) == 0:
+		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
+	case c.Queue == nil && p.Owner != "" && len(stuck) > 1 && c.Speed == 0:
+		f.because("Its members are connected, but commit in none of its %d partitions with a backlog, so they do not commit at all, or hang. "+
+			"Each rebalance or restart delivers that backlog again.", len(stuck)).
+			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
+			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
+		return
+	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c):
+		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, or keeps retrying the record at offset %d.",
+			p.Owner, offset)
+	case c.Queue == nil && p.Owner != "":
+		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
+	case c.Queue == nil && c.Speed > 0:
+		explainUnread(f, c)
+		return
+	case p.InFlight > 0 || p.Waiting > 0:
+		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
+	default:
+		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
+	}
+	if len(stuck) > 1 {
+		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
+	}
+	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
+	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
+		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+	}
+}
+
+// explainUnread explains a group that works, except in partitions that no member owns.
+func explainUnread(f *Finding, c *adminv1.Consumer) {
+	var unread []string
+	since := " It is still at offset 0 there, as in added partitions."
+	for _, p := range c.PartitionStates {
+		if p.Owner == "" && p.Idle.AsDuration() >= ShortStall {
+			if unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition)); p.Position > 0 {
+				since = ""
+			}
+		}
+	}
+	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
+		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
+			"partitions that they assign. See all partitions:", "consumer", "show", c.Name)
+}
+
+// busyElsewhere reports whether the owner of a group's most idle partition is working off the backlog of another one.
+// Kafka clients process a large fetch of one partition before the next.
+func (s *Snapshot) busyElsewhere(c *adminv1.Consumer) bool {
+	return c.MostIdle.Owner != "" && c.Speed > 0 && s.isKafka(c) && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && s.storedFor(p) >= ShortStall
+	})
+}
+
+// worksElsewhere reports whether the owner of a group's most idle partition seems to commit in another one.
+func worksElsewhere(c *adminv1.Consumer) bool {
+	return c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
+	})
+}
