@@ -117,8 +117,10 @@ func TestFailedSyncUnderLoad(t *testing.T) {
 		}
 		cutPower(volume, s)
 		s.Start()
-		v := j.MustCheck(t, s.Address())
-		t.Logf("%d acknowledged, %d read", v.Acked, v.Records)
+		harness.Hold(producers, func() { // otherwise each check takes longer than the last, until the volume is full
+			v := j.MustCheck(t, s.Address())
+			t.Logf("%d acknowledged, %d read", v.Acked, v.Records)
+		})
 	}
 	await(t, j, s, 1)
 	for _, p := range producers {

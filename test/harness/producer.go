@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ type Producer struct {
 	writer *Writer
 	cancel context.CancelFunc
 	done   chan struct{}
+	turn   sync.Mutex // held to make a record, and by Hold
 	finite bool
 	err    error // why publishing ended early
 	closed bool
@@ -75,7 +77,9 @@ func (p *Producer) run(ctx context.Context, records int, pause time.Duration) {
 		if pause > 0 {
 			<-time.After(pause)
 		}
+		p.turn.Lock()
 		sequence, m := p.writer.Next()
+		p.turn.Unlock()
 		err := p.Client.PublishAsync(ctx, m, func(ack client.Ack, err error) {
 			if errors.Is(err, client.ErrClosed) {
 				return // Abort closed the client; the record may be stored
@@ -92,6 +96,15 @@ func (p *Producer) run(ctx context.Context, records int, pause time.Duration) {
 			return
 		}
 	}
+}
+
+// Hold calls do, while the producers make no new records. They still retry those in flight.
+func Hold(producers []*Producer, do func()) {
+	for _, p := range producers {
+		p.turn.Lock()
+		defer p.turn.Unlock()
+	}
+	do()
 }
 
 // Finish stops publishing, or waits for the last record if ProducerConfig.Records is set. Then it waits until everything is acknowledged,
