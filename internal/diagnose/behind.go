@@ -51,7 +51,8 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	case c.Queue == nil && st.hotShare(worst.GetPartition()) > 0:
 		f.because("Partition %s/%d gets %.0f%% of the stream's records, probably for a hot key. Only one member reads it, so more members do not help.",
 			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).do("Have the publishers spread their keys, or make its program faster.")
-	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) && float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
+	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) &&
+		float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
 			do("Look at that member and its machine. See its partitions:", "consumer", "show", c.Name)
 	case shares && st != nil && worst.Crowding > 0:

@@ -47,7 +47,8 @@ func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
 			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
 		})
-		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s have timed out, and have not come back.",
+		found.addShared(levelWarning, "clients-lost", ids,
+			"The connections between %s and the clients at %s have timed out, and have not come back.",
 			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
 			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").
 			do("Check that these hosts run, and the routes and firewalls between them and the nodes.")
@@ -70,7 +71,8 @@ func constant(nodes []*Node, kind string) []*tally {
 func (s *Snapshot) examineSlowReaders(found *Findings) {
 	for _, t := range constant(s.Nodes, ReaderLags) {
 		found.add(levelWarning, "client-reads-slowly", "cluster", "The %s reads more slowly than its messages arrive.", t.who()).
-			because("The messages wait in %s. At a limit, the node disconnects it as a slow consumer, and core NATS messages are lost.", t.where()).
+			because("The messages wait in %s. At a limit, the node disconnects it as a slow consumer, and core NATS messages are lost.",
+				t.where()).
 			do("Make the client or its network faster, spread the messages over a queue group, or use a pull consumer with small batches.")
 	}
 }
@@ -102,7 +104,8 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 	if ids, hosts := hostsOf(slow); len(ids) > 0 {
 		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
 			namesOfNodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
-			do("Check the route to these hosts, and whether their link is full. See which clients read most:", "client", "ls", "--sort", "read-bytes").
+			do("Check the route to these hosts, and whether their link is full. See which clients read most:",
+				"client", "ls", "--sort", "read-bytes").
 			nameBusiest(s.Node(ids[0]))
 	}
 }

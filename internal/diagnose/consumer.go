@@ -123,7 +123,8 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		if s.Lag(c) >= 2*patience && c.MostIdle.PausedUntil.AsTime().Sub(s.Now) > longPause {
 			level = levelWarning
 		}
-		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
+		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.",
+			c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
 			because("It has %s.", s.left(c)).do("To go on sooner, resume it with a NATS client.")
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).

@@ -188,8 +188,10 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", c.Name)
 	}
 	if t := &failures.rewound; t.continues() {
-		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c), "The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
-			because("It gets these records again. Its client seeks at each start, or two clients commit under this name without joining the group.").
+		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c),
+			"The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
+			because("It gets these records again. Its client seeks at each start, "+
+				"or two clients commit under this name without joining the group.").
 			do("Remove that seek, or give each application its own group id. See its offsets:", "consumer", "show", c.Name)
 	}
 	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
@@ -200,12 +202,11 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 func explainRebalances(found *Findings, t *tally) *Finding {
 	f := found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
 		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period()).
-		because("%s Each time, partitions pause and uncommitted records are processed again.", t.lastExit()).
-		do("Look in the logs of its members for crashes, and for pauses longer than the session timeout or poll interval.")
+		because("%s Each time, partitions pause and uncommitted records are processed again.", t.lastExit())
 	if t.Reason == MemberLost && t.Session > 0 {
-		f.do("If they run, raise session.timeout.ms, and keep heartbeat.interval.ms below a third of it.")
+		f.do("If its members keep running, raise session.timeout.ms, and keep heartbeat.interval.ms below a third of it.")
 	}
-	return f
+	return f.do("Look in the logs of its members for crashes, and for pauses longer than the session timeout or poll interval.")
 }
 
 const sharedID = "Unless it has restarted, several members share that name or group.instance.id, and fence each other: give each its own."
@@ -242,7 +243,9 @@ func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.Consu
 func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally, p *adminv1.ConsumerPartition) {
 	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck: its workers get many records, and ack none.", c.Name).
 		because("It has %s, and %s %s. So all records fail, unless one fails each batch; the oldest is at offset %d of %s/%d.", s.left(c),
-			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period(), p.Oldest.Offset, p.Stream, p.Partition).
+			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period(),
+			p.Oldest.Offset, p.Stream, p.Partition).
 		lastError(redelivered).
-		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:", "consumer", "show", c.Name)
+		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:",
+			"consumer", "show", c.Name)
 }

@@ -68,7 +68,8 @@ func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool
 		if g.Silent != "" && g.SilentID == c.MostIdle.Owner && g.is(c) {
 			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
 				g.Name, g.Silent, prose.Roughly(g.SilentFor)).
-				because("Its process or host is down, frozen or partitioned. It keeps its partitions until its session timeout of %s ends.", prose.Duration(g.Session)).
+				because("Its process or host is down, frozen or partitioned. It keeps its partitions until its session timeout of %s ends.",
+					prose.Duration(g.Session)).
 				do("Start it again, with the same group.instance.id if it has one. Lower session.timeout.ms so that the others take over sooner.")
 			return true
 		}
@@ -132,7 +133,8 @@ func (s *Snapshot) uncommitted() (found Findings) {
 		default:
 			found.add(levelWarning, "consumer-uncommitted", KindConsumer+" "+g.Name,
 				"Consumer group %s has members and its topics get records, but it has no committed offset.", g.Name).after(firstCommit).
-				because("Its members hang or do not commit. After a restart or rebalance they begin at auto.offset.reset, and repeat or skip records.").
+				because("Its members hang or do not commit. After a restart or rebalance they begin at auto.offset.reset, " +
+					"and repeat or skip records.").
 				do("Look in their logs, and check enable.auto.commit. A client that needs no offsets can assign its partitions without a group.")
 		}
 	}

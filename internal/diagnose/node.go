@@ -164,7 +164,8 @@ func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	}
 	if len(names) > 0 {
 		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is cut off from %s.", n.Id, prose.SomeNames(names)).unsettling().after(patience).
-			because("All of them run, but a replica gets no records from a leader that it does not reach. Core NATS messages between them are lost.").
+			because("All of them run, but a replica gets no records from a leader that it does not reach. " +
+				"Core NATS messages between them are lost.").
 			do("Check routes and firewalls between their machines, in both directions.")
 	}
 }

@@ -141,7 +141,8 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 		}
 	}
 	if len(ids) > 0 {
-		f := found.addShared(levelWarning, "node-flapping", ids, "The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
+		f := found.addShared(levelWarning, "node-flapping", ids,
+			"The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
 		if len(ids) == 1 && most > 1 && !s.Node(ids[0]).Drained {

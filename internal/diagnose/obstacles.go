@@ -33,7 +33,8 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		return
 	}
 	if t := &s.failuresOf(c).ackLimit; s.failuresOf(c).atAckLimit(c) && f.Kind != "consumer-absent" {
-		f.because("It is at its max_ack_pending of %s unacked records, so it gets a new record only after an ack. More workers do not help.", t.Words)
+		f.because("It is at its max_ack_pending of %s unacked records, so it gets a new record only after an ack. "+
+			"More workers do not help.", t.Words)
 		if f.Kind == "consumer-behind" {
 			f.Do = nil
 		}

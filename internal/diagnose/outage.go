@@ -18,7 +18,8 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	case s.isolated():
 		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked),
 			"Node %d is cut off, or the other machines are off: it reaches no other node.", s.Asked).unsettling().
-			because("Connections to the others get no reply at all, so it has no majority. It cannot tell which side has failed.").
+			because("Connections to %s get no reply at all, so it has no majority. It cannot tell which side has failed.",
+				prose.SomeNames(s.Addresses()[1:])).
 			do("Ask another node. If that answers, repair the network of this one:", "why", "--server", s.Addresses()[1]).
 			do("If none answers, the cluster has lost its majority. Check the power and the network of those machines, and start their nodes.")
 	case s.examineCatalogDoubt(found):

@@ -41,7 +41,8 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 		}
 		f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
 			do("See what it uses:", "quota", "ls", r.Who).
-			do("If it needs more, raise the quota, for example to twice as much:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
+			do("If it needs more, raise the quota, for example to twice as much:",
+				"quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
 		if about.Kind == "" {
 			f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
 			if r.Now {

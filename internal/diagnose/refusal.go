@@ -49,7 +49,8 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		// Many Kafka responses have no room for the reason.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
-		case s.explains(*found, t), found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
+		case s.explains(*found, t):
+		case found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
 		case concerns && t.continues() && s.explainFull(&all, t):
 		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):
 			explainRefusal(&all, levelWarning, t)
@@ -91,7 +92,8 @@ const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
 func (t *tally) mayLose() bool {
-	return t.Reason == ReasonSlowReader && t.Protocol == "nats" || t.Code == OffsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
+	return t.Reason == ReasonSlowReader && t.Protocol == "nats" ||
+		t.Code == OffsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
 }
 
 // misses reports whether a client keeps being refused because a stream is deleted.
@@ -147,7 +149,8 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	case ReasonSlowReader:
 		f.do("Make the client read faster, or reduce its prefetch.")
 	case ReasonNoResponders:
-		f.do("Start the service that should reply, or correct the subject. If a stream should store it, add it to the subjects of one:", "stream", "ls")
+		f.do("Start the service that should reply, or correct the subject. If a stream should store it, "+
+			"add it to the subjects of one:", "stream", "ls")
 	case wire.CodeOverloaded.String():
 		if strings.HasPrefix(t.Words, "no leader") {
 			f.do("The client retries until the partition has a leader. See whether all nodes run:", "cluster", "status")

@@ -66,7 +66,8 @@ func (s *Snapshot) examineStore(found *Findings, level, format string, why func(
 	}
 	if len(ids) > 0 {
 		found.add(level, "store-fails", "cluster", format, nodeNames(ids)).unsettling().because("The last error: %s.", reason).
-			do("Check that the store runs or is mounted, and the address and the credentials in the settings of tiering. The nodes try again by themselves.")
+			do("Check that the store runs or is mounted, and the address and the credentials in the settings of tiering. " +
+				"The nodes try again by themselves.")
 	}
 }
 

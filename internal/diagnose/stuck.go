@@ -11,7 +11,8 @@ import (
 // explainStuck adds a consumer whose members finish nothing in a partition.
 func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	p := c.MostIdle
-	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
+	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
+		"Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
 		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
@@ -29,10 +30,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
 		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
 			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
-			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:", "consumer", "show", c.Name)
+			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:",
+				"consumer", "show", c.Name)
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()):
-		f.because("Its members keep joining and exiting without a commit there, so they probably crash on the record at offset %d or soon after it. %s",
+		f.because("Its members keep joining and exiting without a commit there, "+
+			"so they probably crash on the record at offset %d or soon after it. %s",
 			offset, failures.exits.lastExit())
 	case len(c.Members) == 0:
 		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
@@ -43,7 +46,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
 		return
 	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c):
-		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, or keeps retrying the record at offset %d.",
+		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, "+
+			"or keeps retrying the record at offset %d.",
 			p.Owner, offset)
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
@@ -51,7 +55,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		explainUnread(f, c)
 		return
 	case p.InFlight > 0 || p.Waiting > 0:
-		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
+		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.",
+			prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 	default:
 		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
@@ -60,7 +65,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	}
 	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
-		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
+			"consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 
@@ -76,8 +82,8 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 		}
 	}
 	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
-		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, and extend any fixed list of "+
-			"partitions that they assign. See all partitions:", "consumer", "show", c.Name)
+		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, "+
+			"and extend any fixed list of partitions that they assign. See all partitions:", "consumer", "show", c.Name)
 }
 
 // busyElsewhere reports whether the owner of a group's most idle partition is working off the backlog of another one.

@@ -29,9 +29,11 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		for _, c := range st.Consumers {
 			filters = append(filters, c.Name+" reads "+strings.Join(c.Filters, " "))
 		}
-		f := found.add(levelWarning, "stream-unmatched", st.About(), "The new records of stream %s match no consumer's filter, but did until %s ago.",
+		f := found.add(levelWarning, "stream-unmatched", st.About(),
+			"The new records of stream %s match no consumer's filter, but did until %s ago.",
 			st.Name, prose.Roughly(m.Ago)).because("Consumer %s.", prose.SomeNames(filters)).
-			do("Correct the subject or the filter. After a change of the filter, a seek delivers the records that retention has kept; interest retention keeps none.")
+			do("Correct the subject or the filter. After a change of the filter, " +
+				"a seek delivers the records that retention has kept; interest retention keeps none.")
 		if t.Words != "" {
 			f.because("A new record has the subject %s.", t.Words)
 		}

@@ -29,12 +29,14 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 		case t.Kind == Deduplicated:
 			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.", st.Name,
 				prose.Plural(t.within(FailureWindow), "record"), t.period()).
-				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.%s", prose.Rate(rate), s.namePublishers(st)).
+				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.%s",
+					prose.Rate(rate), s.namePublishers(st)).
 				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:", "client", "ls", "--stream", st.Name)
 		default:
 			f := found.add(levelNote, "stream-conflicts", st.About(), "Stream %s has refused %s %s.", st.Name,
 				prose.Numbered(t.within(FailureWindow), "conditional publish", "conditional publishes"), t.period()).
-				because("Their expected offset, sequence or revision was not the latest. It stores %s.%s", prose.Rate(rate), s.namePublishers(st)).
+				because("Their expected offset, sequence or revision was not the latest. It stores %s.%s",
+					prose.Rate(rate), s.namePublishers(st)).
 				do("Look for writers that compete for one key, or that retry without reading again:", "client", "ls", "--stream", st.Name)
 			if count >= max(manyConflicts, stored/2) {
 				f.Level = levelWarning
@@ -84,7 +86,8 @@ func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
 		found.add(LevelProblem, "stream-full", st.About(), "Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
 			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),
 				prose.Plural(t.within(FailureWindow), "time"), t.period()).
-			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, acks of its consumers also make room.").
+			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, " +
+				"acks of its consumers also make room.").
 			do("Or set discard: old, which deletes the oldest records, including unacked ones.")
 	}
 	return true

@@ -72,7 +72,8 @@ func (u *used) pruned(credentials string) *cluster.Token {
 	if err != nil || one == nil || time.Now().Before(one.Ends) {
 		return nil
 	}
-	a := cluster.Access{Tokens: []cluster.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(), Expires: one.Ends.UnixMilli()}}}
+	a := cluster.Access{Tokens: []cluster.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(),
+		Expires: one.Ends.UnixMilli()}}}
 	return a.Verify(given, time.Time{})
 }
 

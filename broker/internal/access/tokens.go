@@ -17,7 +17,8 @@ import (
 )
 
 // ErrToken is the answer to a token that does not exist. It does not say which part is wrong.
-var ErrToken = &wire.Error{Code: wire.CodeAuth, Message: "this token is not valid here: it is mistyped, has expired, was revoked, or belongs to another cluster"}
+var ErrToken = &wire.Error{Code: wire.CodeAuth,
+	Message: "this token is not valid here: it is mistyped, has expired, was revoked, or belongs to another cluster"}
 
 // Token returns the token that credentials prove (creds.Token.Credentials). node says whether a node wants to join with it.
 func (gd *Guard) Token(credentials string, node bool) (*cluster.Token, error) {

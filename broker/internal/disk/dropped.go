@@ -17,7 +17,8 @@ func (dk *Disk) LoadDropped() (keep func()) {
 		for runs := true; runs; {
 			runs = dk.Pause(time.Second)
 			text := dk.Failures.Save()
-			if !bytes.Equal(text, stored) && root.WriteFile(droppedFile+".new", text, 0o640) == nil && root.Rename(droppedFile+".new", droppedFile) == nil {
+			if !bytes.Equal(text, stored) && root.WriteFile(droppedFile+".new", text, 0o640) == nil &&
+				root.Rename(droppedFile+".new", droppedFile) == nil {
 				stored = text
 			}
 		}

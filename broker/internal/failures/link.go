@@ -68,8 +68,9 @@ func (b *Book) CheckLink(l *Link, id *auth.Identity, now sys.TCPState) (vanished
 		return true
 	case id.Node, sent <= resent: // the measurements are old
 	case resent > 1 && 20*resent >= sent, now.RoundTrip >= 2*now.LeastRoundTrip+muchQueueing:
-		b.Add(ofHost(diagnose.ClientSlow, id.Remote.Addr(), fmt.Sprintf("a round trip takes %s, and %s at best, and %d of %d packets were retransmitted",
-			prose.Span(now.RoundTrip), prose.Span(now.LeastRoundTrip), resent, sent)))
+		b.Add(ofHost(diagnose.ClientSlow, id.Remote.Addr(),
+			fmt.Sprintf("a round trip takes %s, and %s at best, and %d of %d packets were retransmitted",
+				prose.Span(now.RoundTrip), prose.Span(now.LeastRoundTrip), resent, sent)))
 	}
 	return false
 }

@@ -41,7 +41,8 @@ func (r *Roster) Hosts(most int) []netip.Addr {
 
 // sender names the application of a client. It leaves out a number at the end of a name, which libraries add for each instance.
 func (c *Client) sender() diagnose.Sender {
-	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.door, Name: strings.TrimRight(c.name, "0123456789")}
+	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.door,
+		Name: strings.TrimRight(c.name, "0123456789")}
 }
 
 // Busiest returns the client that causes most of the traffic, if there is one.
@@ -50,7 +51,8 @@ func (r *Roster) Busiest(now time.Time) diagnose.BusyClient {
 	for _, c := range r.all() {
 		if info := c.describe(0, now, false); info.Published.ByteRate+info.Read.ByteRate > 0 {
 			from := c.sender()
-			rates[from] = diagnose.BusyClient{Sender: from, Publishes: rates[from].Publishes + info.Published.ByteRate, Reads: rates[from].Reads + info.Read.ByteRate}
+			rates[from] = diagnose.BusyClient{Sender: from, Publishes: rates[from].Publishes + info.Published.ByteRate,
+				Reads: rates[from].Reads + info.Read.ByteRate}
 			total += info.Published.ByteRate + info.Read.ByteRate
 		}
 	}
