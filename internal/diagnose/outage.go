@@ -120,6 +120,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	}
 	var stopped, few, electing []string
 	var groups []*Group
+	added := true
 	for _, st := range streams {
 		if numbers := s.stopped(st); len(numbers) > 0 {
 			stopped, groups = append(stopped, st.Name), append(groups, st.groups(numbers)...)
@@ -128,7 +129,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 			}
 		}
 		if len(s.electing(st)) > 0 && s.Now.Sub(st.CreateTime.AsTime()).Abs() >= firstElection {
-			electing = append(electing, st.Name)
+			electing, added = append(electing, st.Name), added && s.onlyAddedElect(st)
 		}
 	}
 	if len(stopped) > 0 {
@@ -142,8 +143,18 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	}
 	if len(electing) > 0 {
 		f := found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling()
-		s.adviseElection(f).Streams = electing
+		if s.adviseElection(f).Streams = electing; added {
+			f.after(firstElection)
+		}
 	}
+}
+
+// onlyAddedElect reports whether the partitions without a leader seem to have just been added to a working stream.
+func (s *Snapshot) onlyAddedElect(st *Stream) bool {
+	return st.Groups[0].Leader != 0 && !slices.ContainsFunc(st.groups(s.electing(st)), func(g *Group) bool { return !g.New }) &&
+		!slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool {
+			return !n.Reachable || n.Stopping || n.lostPeerAround(0) || len(n.Restarts) > 0 && n.Restarts[0].Ago < leastPause
+		})
 }
 
 // examinePartitions is examineOutages for a stream about which the user has asked.

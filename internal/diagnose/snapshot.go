@@ -148,6 +148,7 @@ type Stream struct {
 type Group struct {
 	ID       uint64 // of the Raft group
 	Leader   uint64 // the node that says that it leads; 0: none
+	New      bool   // it has no records, and at most one election so far
 	Replicas []Replica
 	High     uint64  // the high watermark
 	Earlier  uint64  // the high watermark of some seconds ago
