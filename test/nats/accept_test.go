@@ -175,9 +175,10 @@ func deleteAfter(t *testing.T, name string) {
 // publish stores a record below the stream's prefix and returns its sequence.
 func (m *made) publish(subject, data string, options ...jetstream.PublishOpt) uint64 {
 	m.t.Helper()
+	began := time.Now()
 	ack, err := m.js.Publish(m.ctx, m.prefix+subject, []byte(data), options...)
 	if err != nil {
-		m.t.Fatalf("publishing to %s: %v", subject, err)
+		m.t.Fatalf("publishing %.20q to %s, for %v: %v", data, subject, time.Since(began), err)
 	}
 	if ack.Stream != m.name {
 		m.t.Fatalf("the ack names stream %q, want %q", ack.Stream, m.name)
