@@ -53,6 +53,12 @@ func (s *Snapshot) isKafka(c *adminv1.Consumer) bool {
 	return slices.ContainsFunc(s.kafkaGroups(), func(g KafkaGroup) bool { return g.is(c) })
 }
 
+// silentOwns reports whether a partition is stuck and belongs to the silent member. If a host with several members has
+// failed, that need not be the most idle partition.
+func (g *KafkaGroup) silentOwns(p *adminv1.ConsumerPartition) bool {
+	return p.Owner == g.SilentID && p.Idle.AsDuration() >= ShortStall
+}
+
 func (g *KafkaGroup) waitsLong() bool { return g.Waited >= ShortStall-WatchEvery }
 
 // examineCoordinated adds a consumer that is stuck because the coordinator waits for a member, and reports whether it has.
@@ -65,7 +71,7 @@ func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool
 			g.explainWait(found)
 			return true
 		}
-		if g.Silent != "" && g.SilentID == c.MostIdle.Owner && g.is(c) {
+		if g.Silent != "" && g.is(c) && slices.ContainsFunc(c.PartitionStates, g.silentOwns) {
 			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
 				g.Name, g.Silent, prose.Roughly(g.SilentFor)).
 				because("Its process or host is down, frozen or partitioned. It keeps its partitions until its session timeout of %s ends.",

@@ -51,8 +51,8 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		return
 	}
 	if t := &s.failuresOf(c).rewound; t.Total > 0 {
-		f.because("A seek or a commit moved its offsets back %s ago, so it gets old records again.", prose.Roughly(t.Ago)).
-			do("If that was a mistake, seek it forward to the time of the records that it had reached. The audit log says who has moved it.")
+		f.because("A seek or a commit moved its offsets back %s ago, so it gets old records again.", prose.Roughly(t.Ago))
+		s.adviseSkip(f, c, "To undo a mistaken rewind, seek each partition to its previous offset. A higher offset skips unprocessed records.")
 	}
 	if t := &s.failuresOf(c).redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
 		f.Do = nil

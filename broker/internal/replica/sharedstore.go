@@ -18,7 +18,7 @@ import (
 // Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not mounted. So the
 // records of a chunk stay on the disks until the replicas have seen its object themselves:
 //
-//   - The leader changes a directory only if that has earlier objects (CheckMounted).
+//   - The leader writes to a directory only if the earlier objects are still there (CheckMounted).
 //   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not (SeenByReplicas).
 //   - Each replica looks again before it drops its copy (Release). That also covers a replica that was away.
 
