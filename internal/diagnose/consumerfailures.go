@@ -136,12 +136,12 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		} else if t.Ago < FailureWindow && (t.Words != Terminated || t.exceeds(manyGivenUp, c)) {
 			f.Level = levelWarning
 		}
-		if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable }) {
-			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.").
-				do("To be sure to get all of them back, seek to a time before the worker began to fail.")
+		incomplete := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable })
+		if incomplete {
+			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.")
 		}
 		for _, st := range s.streamsOf(c) { // one by one, because another team may have a queue with this name
-			s.adviseRewind(f, c, st, failures.droppedSince[st.Id])
+			s.adviseRewind(f, c, st, failures.droppedSince[st.Id], incomplete)
 		}
 	}
 	if t := &failures.deadLettered; t.Total > 0 {
@@ -158,7 +158,7 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 }
 
 // adviseRewind adds a seek that repeats a record of a stream that was stored at ms, and skips none of the backlog.
-func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms int64) {
+func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms int64, incomplete bool) {
 	if ms == 0 {
 		return
 	}
@@ -175,6 +175,9 @@ func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms 
 	}
 	f.do("Then redeliver those that the stream still has. This also repeats the acked records since that time:",
 		"consumer", "seek", c.Name, s.Now.Add(-age).UTC().Format(time.RFC3339), "--stream", st.Name)
+	if incomplete {
+		f.do("If the worker began to fail before that time, seek to an earlier one.")
+	}
 }
 
 // examineRetries finds a consumer that makes progress, but only with many redeliveries or rebalances.
