@@ -116,7 +116,7 @@ func TestClusterRecover(t *testing.T) {
 	fails("3 replicas need as many nodes", "stream", "create", "new", "--server", left.Address())
 	status, _ := run("cluster", "status", "--server", left.Address())
 	why, _ := run("why", "--server", left.Address())
-	if said := status + why; !strings.Contains(status, "was given up") || strings.Contains(said, "no publishes") || strings.Contains(said, "Start it again") {
+	if said := status + why; !strings.Contains(status, "was abandoned") || strings.Contains(said, "no publishes") || strings.Contains(said, "Start it again") {
 		t.Errorf("the node that serves alone says:\n%s", said)
 	}
 

@@ -248,17 +248,17 @@ var troubles = []trouble{
 			w.Nodes[1].Signal(syscall.SIGSTOP)
 			return func(diagnose.Findings) { w.Nodes[1].Kill(); w.Start(w.Nodes[1]) }
 		}},
-	{name: "a node is cut off", finds: []string{"node-down node 3"}, says: []string{"It is cut off", "Repair the network"}, stopped: "2",
+	{name: "a node is cut off", finds: []string{"node-down node 3"}, says: []string{"It is partitioned", "Repair the network"}, stopped: "2",
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.cutOff(2)
 			return func(diagnose.Findings) { w.network.Heal() }
 		}},
-	{name: "the node that is asked is cut off", asked: 2, finds: []string{"no-quorum node 3"}, says: []string{"Node 3 is cut off", "repair the network"},
+	{name: "the node that is asked is cut off", asked: 2, finds: []string{"no-quorum node 3"}, says: []string{"Node 3 is partitioned", "repair the network"},
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.cutOff(2)
 			return func(diagnose.Findings) { w.network.Heal() }
 		}},
-	{name: "two nodes do not reach each other", finds: []string{"node-cut-off node 3"}, says: []string{"Node 3 is cut off from node 2"}, stopped: "1",
+	{name: "two nodes do not reach each other", finds: []string{"node-cut-off node 3"}, says: []string{"Node 3 is partitioned from node 2"}, stopped: "1",
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.network.Cut(1, 2)
 			return func(diagnose.Findings) { w.network.Heal() }
@@ -333,7 +333,7 @@ var troubles = []trouble{
 			return func(diagnose.Findings) { remove(); w.Start(w.Nodes[1]) }
 		}},
 	{name: "a node is cut off and a disk hangs", finds: []string{"no-quorum cluster", "streams-stopped cluster", "disk-hangs node 2", "node-down node 3"},
-		says: []string{"node 2 has a disk that hangs and node 3 is down", "It is cut off"}, stopped: "1",
+		says: []string{"node 2 has a disk that hangs and node 3 is down", "It is partitioned"}, stopped: "1",
 		plant: func(w *ward) func(diagnose.Findings) {
 			w.cutOff(2)
 			w.disks[1].Suspend()

@@ -126,7 +126,7 @@ var table = finish([]Setting{
 	{Key: "autopilot.down-after", Kind: Duration, Min: 1000 * ms, Max: 365 * day, field: func(c *Config) any { return &c.AutopilotDownAfter },
 		Doc: "how long a node must be down before its replicas move. " + sameEverywhere},
 	{Key: "autopilot.slow-after", Kind: Duration, Min: 1000 * ms, Max: 30 * day, field: func(c *Config) any { return &c.AutopilotSlowAfter },
-		Doc: "how long a disk must be slow before its leaderships move. They come back when it has been well for six times as long. " + sameEverywhere},
+		Doc: "how long a disk must be slow before its leaderships move. They come back when it has been healthy for six times as long. " + sameEverywhere},
 	{Key: "autopilot.fill", Kind: Ratio, field: func(c *Config) any { return &c.AutopilotFill },
 		Doc: "part of a disk above which it is too full. Such a disk gets no new replicas, and the autopilot moves some away. " + sameEverywhere},
 
@@ -135,7 +135,7 @@ var table = finish([]Setting{
 	{Key: "log.format", Kind: Text, OneOf: []string{"text", "json"}, field: func(c *Config) any { return &c.LogFormat },
 		Doc: "format of the log: text or json"},
 	{Key: "log.audit", Kind: Text, Path: true, None: true, field: func(c *Config) any { return &c.AuditLog },
-		Doc: "`FILE` that gets administrative acts and refusals, one JSON object a line. Without it, they go to the log"},
+		Doc: "`FILE` that gets administrative actions and refusals, one JSON object per line. Without it, they go to the log"},
 
 	{Key: "limits.max-connections", Kind: Count, Min: 1, Max: 1 << 20, Default: "from file and memory limits", Example: "10000",
 		field: func(c *Config) any { return &c.MaxConnections },
@@ -197,14 +197,14 @@ var table = finish([]Setting{
 		Doc:   "bytes of the file system that stay free. The node refuses publishes before it uses them"},
 
 	{Key: "tiering.store", Kind: Text, None: true, field: func(c *Config) any { return &c.TieringStore },
-		Doc: "`URL` or directory of the object store for old records of streams. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},
+		Doc: "`URL` or directory of the object storage for tiered storage. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},
 
 	{Key: "backup.store", Kind: Text, None: true, field: func(c *Config) any { return &c.BackupStore },
-		Doc: "`URL` or directory of backups from which new replicas take their records. The leader sends what the backups lack. The node only reads the store"},
+		Doc: "`URL` or directory of backups from which new replicas take their records. The leader sends what the backups lack. The node only reads the repository"},
 
 	{Key: "console.mode", Kind: Text, OneOf: []string{broker.ConsoleOff, broker.ConsoleRead, broker.ConsoleWrite}, Default: "read; with dev, write", Example: broker.ConsoleRead,
 		field: func(c *Config) any { return &c.ConsoleMode },
-		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. The rules of the cluster apply in addition"},
+		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. ACLs still apply"},
 	{Key: "console.hosts", Kind: Text, None: true, field: func(c *Config) any { return &c.ConsoleHosts },
 		Doc: "`LIST` of more host names for the console and the HTTP API, separated by commas. A node without certificates refuses other names. " +
 			"IP addresses, localhost and the names in the node's own addresses always work"},
@@ -213,7 +213,7 @@ var table = finish([]Setting{
 		Doc: "turn off the HTTP API at /v1, with which clients publish, read and use keys. Metrics, probes and the console stay"},
 	{Key: "http.origins", Kind: Text, None: true, field: func(c *Config) any { return &c.HTTPOrigins },
 		Doc: "`LIST` of origins whose pages may use the HTTP API. Separate them by commas, and write each like https://shop.example.org. " +
-			"The rules of the cluster apply in addition"},
+			"ACLs still apply"},
 
 	{Key: "telemetry.streams", Kind: Count, Min: 1, Max: 100_000, None: true, field: func(c *Config) any { return &c.MetricStreams },
 		Doc: "streams that have a label of their own in metrics. The metrics of the others are summed"},
@@ -242,11 +242,11 @@ const (
 // notSettings lists the exported fields of broker.Config that no file can set, and why.
 var notSettings = map[string]string{
 	"Logger":      "made by the process from log.level and log.format",
-	"Authorizer":  "only for programs that embed a node: access control has no settings yet",
+	"Authorizer":  "only for applications that embed a node: access control has no settings yet",
 	"Clock":       "only for tests",
 	"Commit":      "comes from the build",
 	"OwnsProcess": "is true for every node that the command runs",
-	"Settings":    "made by the process from the whole configuration",
+	"Settings":    "made by the process from the entire configuration",
 	"Fatal":       "tells the process that the node failed",
 }
 

@@ -58,7 +58,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		refuseFull(w, err)
 		return
 	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: a record has room in 1 MiB"})
+		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: a record can have at most 1 MiB"})
 		return
 	} else if err != nil {
 		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})

@@ -78,7 +78,7 @@ var (
 	deliverRecords = define("tidewire_deliver_records_total", counter, "records", "Records that were sent to readers.", "kind")
 	deliverBytes   = define("tidewire_deliver_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers.", "kind")
 
-	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use, by budget. publish: batches that are queued or in flight. hot: recent entries for readers. outbound: bytes that clients have not taken. inbound: frames that have not arrived whole. state: subscriptions, consumers and calls. transit: messages of gRPC, NATS and the console. prefetch: records that wait for gRPC and HTTP readers. index: subjects of streams, for NATS.", "budget")
+	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use, by budget. publish: batches that are queued or in flight. hot: recent entries for readers. outbound: bytes that clients have not taken. inbound: incomplete frames. state: subscriptions, consumers and calls. transit: messages of gRPC, NATS and the console. prefetch: records that wait for gRPC and HTTP readers. index: subjects of streams, for NATS.", "budget")
 	memoryLimit = define("tidewire_memory_limit_bytes", gauge, "bytes", "The limit of each budget of memory.", "budget")
 
 	diskFree       = define("tidewire_disk_free_bytes", gauge, "bytes", "Bytes free for this process on the file system of the data directory.")
@@ -96,9 +96,9 @@ var (
 	writtenBytes   = define("tidewire_storage_written_bytes_total", counter, "bytes", "Bytes appended to logs and synced, including the catalog's and the frames around entries.")
 	writtenItems   = define("tidewire_storage_written_entries_total", counter, "entries", "Raft entries appended to logs and synced, including the catalog's.")
 	writeAge       = define("tidewire_storage_write_age_seconds", gauge, "seconds", "How long the oldest write under way has been running; 0 if there is none. It grows while a disk hangs.")
-	writeFailed    = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node can serve no more because a write has failed or its disk is lost. The process is about to end.")
-	damaged        = define("tidewire_damaged_ranges_total", counter, "ranges", "Damaged ranges of records that recovery at start, a reader, or the weekly check of all segments has met. One range may be met often.", "by")
-	repaired       = define("tidewire_repaired_ranges_total", counter, "ranges", "Damaged ranges that this node has fetched again from another node.")
+	writeFailed    = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node can no longer serve because a write has failed or its disk is lost. The process is about to exit.")
+	damaged        = define("tidewire_damaged_ranges_total", counter, "ranges", "Corrupt ranges of records that recovery at start, a reader, or the weekly check of all segments has found. One range may be found often.", "by")
+	repaired       = define("tidewire_repaired_ranges_total", counter, "ranges", "Corrupt ranges that this node has fetched again from another node.")
 
 	raftGroups    = define("tidewire_raft_groups", gauge, "groups", "Raft groups with a replica here, including the catalog's.")
 	raftLeaders   = define("tidewire_raft_leaders", gauge, "groups", "Raft groups that this node leads.")
@@ -109,13 +109,13 @@ var (
 	raftSnapshots = define("tidewire_raft_snapshots_total", counter, "snapshots", "Snapshots of partitions, by result.", "result")
 
 	catalogLed = define("tidewire_catalog_has_leader", gauge, "0 or 1", "Whether the catalog of streams has a leader. Without one, streams can neither be created nor changed.")
-	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down, full, hung, cut off or lagging.")
+	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down, full, hung, partitioned or lagging.")
 	clockDoubt = define("tidewire_clock_distrusted", gauge, "0 or 1", "1 while the node deletes nothing for its age, because its clock has jumped or the clocks of the nodes differ.")
 
-	tierMoved    = define("tidewire_tiering_moved_bytes_total", counter, "bytes", "Bytes that this node moved to the object store.")
-	tierStored   = define("tidewire_tiering_stored_bytes", gauge, "bytes", "Size of the records in the object store, of the partitions that this node leads.")
-	tierProblem  = define("tidewire_tiering_stuck", gauge, "0 or 1", "1 while old records stay on the disks, because this node cannot move them to the object store. `tidewire cluster status` says why.")
-	tierFailures = define("tidewire_tiering_failures_total", counter, "failures", "Failed attempts to move records to the object store (move) or to read them there (read). An attempt fails after several requests.", "operation")
+	tierMoved    = define("tidewire_tiering_moved_bytes_total", counter, "bytes", "Bytes that this node moved to object storage.")
+	tierStored   = define("tidewire_tiering_stored_bytes", gauge, "bytes", "Size of the records in object storage, of the partitions that this node leads.")
+	tierProblem  = define("tidewire_tiering_stuck", gauge, "0 or 1", "1 while old records stay on the disks, because this node cannot move them to object storage. `tidewire cluster status` says why.")
+	tierFailures = define("tidewire_tiering_failures_total", counter, "failures", "Failed attempts to move records to object storage (move) or to read them there (read). An attempt fails after several requests.", "operation")
 	tierReads    = define("tidewire_tiering_reads_total", counter, "reads", "Reads of parts of objects, for clients that read old records.")
 	tierRead     = define("tidewire_tiering_read_bytes_total", counter, "bytes", "Bytes that these reads returned.")
 
@@ -130,12 +130,12 @@ var (
 	streamOutSize = define("tidewire_stream_delivered_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers, by stream.", "stream")
 	streamLog     = define("tidewire_stream_log_bytes", gauge, "bytes", "Bytes in the segments of a stream's partitions.", "stream")
 	streamHeld    = define("tidewire_stream_records", gauge, "records", "Records that a stream holds, from the log start to the high watermark.", "stream")
-	streamLost    = define("tidewire_stream_lost_records_total", counter, "records", "Records that retention deleted before a consumer had finished them, once for each consumer.", "stream")
+	streamLost    = define("tidewire_stream_lost_records_total", counter, "records", "Records that retention deleted before a consumer had processed them, once for each consumer.", "stream")
 
-	consumerLeft    = define("tidewire_consumer_left_records", gauge, "records", "Records that a consumer has not finished, in the partitions that this node leads. The node counts them every 10 s. The consumers with most records left have labels of their own, as many as telemetry.streams says. (other) sums the rest.", "stream", "consumer")
+	consumerLeft    = define("tidewire_consumer_left_records", gauge, "records", "Consumer lag: records that a consumer has not committed or acked, in the partitions that this node leads. The node counts them every 10 s. The consumers with the most lag have labels of their own, as many as telemetry.streams says. (other) sums the rest.", "stream", "consumer")
 	partitionLag    = define("tidewire_consumer_partition_lag_records", gauge, "records", "Lag of a consumer in one partition that this node leads, counted every 10 s. A node has at most as many series as telemetry.streams says: those with the most lag. A partition without lag has none. For totals, use tidewire_consumer_left_records.", "stream", "consumer", "partition")
-	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not finished; 0 if there is none.", "stream", "consumer")
-	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest program that reads a partition for a consumer has finished none of the records that it has. If this grows, a program hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
+	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not committed or acked; 0 if there is none.", "stream", "consumer")
+	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest member of a consumer group has committed none of the records that it holds. If this grows, a member hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 
 	failures = define("tidewire_failures_total", counter, "failures", "Failures in all protocols, by kind. "+
 		"refused: a request or connection, by protocol and reason. redelivered, dead_lettered, dropped: a record of a queue. "+
@@ -147,11 +147,11 @@ var (
 		"300 series can have a consumer's name, each until an hour after its last failure. (other) sums the rest.",
 		"kind", "reason", "protocol", "consumer")
 
-	findings = define("tidewire_findings", gauge, "findings", "The problems and warnings that tidewire why shows for the whole cluster, as this node sees it. The node examines the cluster every 10 s. about is cluster, or a kind and a name, such as node 2. As many streams and consumers as telemetry.streams says have labels of their own. (other) sums the rest.", "level", "kind", "about")
+	findings = define("tidewire_findings", gauge, "findings", "The problems and warnings that tidewire why shows for the entire cluster, as this node sees it. The node examines the cluster every 10 s. about is cluster, or a kind and a name, such as node 2. As many streams and consumers as telemetry.streams says have labels of their own. (other) sums the rest.", "level", "kind", "about")
 
 	forecastFull  = define("tidewire_forecast_disk_full_seconds", gauge, "seconds", "In how many seconds the disk may be full, at the level that warnings use: 30% of the possible courses are faster. +Inf: not within a week. Missing while the node has no learned forecast that is good enough.")
 	forecastLeft  = define("tidewire_forecast_disk_left_seconds", gauge, "seconds", "In how many seconds the disk is expected to be full, as `tidewire forecast` shows it. +Inf: not within a week. A burst lowers it, so alert on the finding disk-filling.")
-	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not finished, at its present speed. +Inf: not within a week. Only consumers that are more than a minute behind have this metric.", "stream", "consumer")
+	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not processed, at its current speed. +Inf: not within a week. Only consumers that lag by more than a minute have this metric.", "stream", "consumer")
 	forecastPeak  = define("tidewire_forecast_peak_bytes", gauge, "bytes", "Bytes a second that the node will store in the busiest half hour of the next day.")
 	forecastError = define("tidewire_forecast_error_ratio", gauge, "ratio", "Mean error of the forecasts of the last two weeks, as a part of the mean rate.")
 

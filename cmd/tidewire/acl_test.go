@@ -61,7 +61,7 @@ func TestRuleArguments(t *testing.T) {
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false)) // a command that is not refused must not reach another node
 	secret := "tw_GRZ5W2QK_" + strings.Repeat("A", 26) + "_" + strings.Repeat("A", 52)
 	for _, x := range []struct{ args, says string }{
-		{"acl allow billing read", "the usage is tidewire acl allow WHO RIGHTS SUBJECT"},
+		{"acl allow billing read", "the usage is tidewire acl allow WHO PERMISSIONS SUBJECT"},
 		{"acl allow billing subscribe orders", `"subscribe" is not a right: give publish, read, create or admin`},
 		{"acl allow billing read, orders", `"" is not a right`},
 		{"acl allow billing read orders..eu", "empty token"},
@@ -69,8 +69,8 @@ func TestRuleArguments(t *testing.T) {
 		{"acl deny a,b read orders", "cannot be a name"},
 		{"acl member * ops", "give the rights to * instead"},
 		{"acl member ops ops", "cannot be a member of itself"},
-		{"acl test billing read,publish orders", "one right at a time"},
-		{"acl rm orders", `"orders" is not the number of a rule`},
+		{"acl test billing read,publish orders", "one permission at a time"},
+		{"acl rm orders", `"orders" is not the number of an ACL`},
 		{"token create", "give either the name of a client, or --node"},
 		{"token create billing --node", "give either the name of a client, or --node"},
 		{"token create /billing", "cannot be a name"},

@@ -81,7 +81,7 @@ func TestRestoreContinues(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
-	c.fails(1, []string{"backup", "restore", store, "--replicas", "3"}, "3 replicas")
+	c.fails(1, []string{"backup", "restore", store, "--replicas", "3"}, "3 replicas", "--replicas 1")
 	c.fails(1, []string{"backup", "restore", store}, "stream orders was not restored completely", "--stream NAME")
 	if err := os.Rename(aside, parts[0]); err != nil {
 		t.Fatal(err)

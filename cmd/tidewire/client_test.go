@@ -35,11 +35,18 @@ func TestClientCommands(t *testing.T) {
 		return out
 	}
 	shop := list("--sort", "publishes").Clients[0]
-	if !strings.HasPrefix(shop.Name, hostile) || shop.Published.Records != 3 || shop.Published.RecordsPerSecond == 0 || shop.Door != "native" {
+	if !strings.HasPrefix(shop.Name, hostile) || shop.Published.Records != 3 || shop.Published.RecordsPerSecond == 0 ||
+		shop.Protocol != "native" || shop.Door != "native" {
 		t.Fatalf("%+v", shop)
 	}
 	if got := list("--stream", "orders", "--node", "1", "--door", "native").Clients; len(got) != 1 || got[0].ID != shop.ID {
 		t.Errorf("%+v", got)
+	}
+	if native, nats := list("--protocol", "native").Clients, list("--protocol", "nats").Clients; len(native) == 0 || len(nats) != 0 {
+		t.Errorf("--protocol native lists %+v, and nats %+v", native, nats)
+	}
+	if out := c.ok("__complete", "client", "ls", "--protocol", ""); !strings.Contains(out, "kafka\n") {
+		t.Errorf("--protocol completes to %q", out)
 	}
 	if r := c.run("client", "ls", "--door", "nats"); r.code != 0 || r.out != "" || r.err != "no client was found\n" {
 		t.Errorf("%+v", r)
@@ -59,6 +66,7 @@ func TestClientCommands(t *testing.T) {
 	}
 
 	for args, words := range map[string]string{"ls --door smtp": "none of native", "ls --sort size": "none of age", "show": "ID",
+		"ls --protocol smtp": "none of native", "ls --protocol nats --door http": "give one of them",
 		"disconnect": "either", "disconnect --user a " + shop.ID: "either"} {
 		c.fails(problem.ExitUsage, strings.Fields("client "+args), words)
 	}

@@ -104,7 +104,7 @@ func TestDevNodes(t *testing.T) {
 	if err := syscall.Kill(third, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	await("Node 3 has ended")
+	await("Node 3 has exited")
 	again := await("TIDEWIRE_CLUSTER_SECRET=")
 	r := c.run("cluster", "status", "--wait", "1ms")
 	if r.code != problem.ExitError || !strings.Contains(r.out, "2 of 3 nodes up, ") || !strings.Contains(r.out, "Node 3 at ") {
@@ -180,7 +180,7 @@ func TestDemoNodes(t *testing.T) {
 	}
 	p.ends(0)
 	for _, want := range []string{"the leader\n", "from the new leader", "10,000 records (the text once) in ", "fsynced on 2 of 3",
-		"node 1: 10,000 records", "node 2: 10,000 records", "node 3: 10,000 records", "What was acknowledged is what is there."} {
+		"node 1: 10,000 records", "node 2: 10,000 records", "node 3: 10,000 records", "Every acknowledged record is there."} {
 		if !strings.Contains(string(story), want) {
 			t.Errorf("the story lacks %q:\n%s", want, story)
 		}

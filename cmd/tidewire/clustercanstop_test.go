@@ -26,7 +26,7 @@ func TestCanStopOneNode(t *testing.T) {
 		t.Errorf("with few replicas allowed: %+v, %v", v, err)
 	}
 	for args, want := range map[string]string{"7 --wait": "there is no node 7", "b --wait": "neither the number nor the address", "1 2": "give one node",
-		"1 --wait soon": `"soon" is no duration`, "1 --wait=-1s": "is no duration"} {
+		"1 --wait soon": `"soon" is not a duration`, "1 --wait=-1s": "is not a duration"} {
 		c.fails(problem.ExitUsage, strings.Fields("cluster can-stop "+args), want)
 	}
 	c.fails(problem.ExitError, []string{"cluster", "can-stop", "1", "--server", deaf.Address(t)}, "TW-5001")

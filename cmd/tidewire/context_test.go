@@ -66,7 +66,7 @@ func TestContexts(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
-	for bad, why := range map[string]string{"": "it is empty", `{"version":1,`: "it ends in the middle", "{\n\"version\":1,\n]": "line 3: invalid character ']'"} {
+	for bad, why := range map[string]string{"": "it is empty", `{"version":1,`: "it is truncated", "{\n\"version\":1,\n]": "line 3: invalid character ']'"} {
 		clitest.WriteFile(t, file, bad)
 		c.fails(problem.ExitError, []string{"context", "ls"}, why)
 	}
@@ -76,7 +76,7 @@ func TestContexts(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, args := range []string{"context ls", "context add x --server y", "context -", "stream ls"} {
-			c.fails(problem.ExitError, strings.Fields(args), "TW-6028", file, "mend the file")
+			c.fails(problem.ExitError, strings.Fields(args), "TW-6028", file, "fix the file")
 		}
 		if b, _ := os.ReadFile(file); string(b) != bad {
 			t.Errorf("%q became %q", bad, b)
@@ -283,7 +283,7 @@ func TestClusterRemembered(t *testing.T) {
 	if err := os.WriteFile(file, other, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.run("stream", "ls"); r.code != 0 || !strings.Contains(r.err, "context prod leads to cluster") {
+	if r := c.run("stream", "ls"); r.code != 0 || !strings.Contains(r.err, "context prod points to cluster") {
 		t.Errorf("that the context leads elsewhere is not said: %+v", r)
 	}
 	if now, err := os.ReadFile(file); err != nil || string(now) != string(other) {
@@ -414,9 +414,9 @@ func TestNotANode(t *testing.T) {
 	defer silent.Close()
 	c := newCLI(t, nil)
 	for _, x := range []struct{ address, id, why string }{
-		{other.Addr().String(), "TW-5004", `why: what answers there is not a Tidewire node: it says "220 mail.example.org ESMTP ready"`},
-		{plain.Listener.Addr().String(), "TW-5004", `why: what answers there is not a Tidewire node: it says "HTTP/1.0 404 Not Found"`},
-		{secure.Listener.Addr().String(), "TW-5005", "why: what answers there wants TLS"},
+		{other.Addr().String(), "TW-5004", `why: the server there is not a Tidewire node: it says "220 mail.example.org ESMTP ready"`},
+		{plain.Listener.Addr().String(), "TW-5004", `why: the server there is not a Tidewire node: it says "HTTP/1.0 404 Not Found"`},
+		{secure.Listener.Addr().String(), "TW-5005", "why: the server there requires TLS"},
 		{silent.Addr().String(), "TW-5003", "no answer in time"},
 		{deaf.Address(t), "TW-5001", ""},
 		{"nosuch.invalid", "TW-5002", ""},

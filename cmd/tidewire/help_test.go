@@ -90,7 +90,7 @@ func TestUsageErrors(t *testing.T) {
 		{"pub a b --timeout 0s", []string{"--timeout 0s is not above 0"}},
 		{"pub a b --timeout soon", []string{`--timeout: "soon" is not a duration`}},
 		{"sub", []string{"an argument is missing"}},
-		{"sub a --from tomorrow", []string{`--from "tomorrow" is not a position to start from`, "first, last, next"}},
+		{"sub a --from tomorrow", []string{`--from "tomorrow" is not a starting point`, "first, last, next"}},
 		{"sub a --from 20261217", []string{"--from 20261217 looks like a date: write 2026-12-17, or offset:20261217 if it is an offset"}},
 		{"sub a --format %q", []string{`unknown %q`, "%v value"}},
 		{"sub a --count -1", []string{`--count: "-1" is not a whole number`, "do:  "}},

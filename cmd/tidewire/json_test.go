@@ -24,6 +24,7 @@ type (
 	}
 	clientJSON struct {
 		ID        string `json:"id"`
+		Protocol  string `json:"protocol"`
 		Door      string `json:"door"`
 		Name      string `json:"name"`
 		Published struct {

@@ -152,7 +152,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 	}
 	r := c.run("log", "verify", dir)
 	if r.code != 1 || !strings.Contains(r.out, "offsets [2, 3) cannot be read") || !strings.Contains(r.out, "4 records in 4 batches") ||
-		!strings.Contains(r.out, "2 logs, 4 records: damage in 1 of them") {
+		!strings.Contains(r.out, "2 logs, 4 records: corruption in 1 of them") {
 		t.Errorf("exit code %d\n%s%s", r.code, r.out, r.err)
 	}
 	r = c.run("log", "verify", part, "--json")
@@ -162,7 +162,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 		t.Errorf("exit code %d, %v: %s", r.code, err, r.out)
 	}
 	r = c.run("log", "dump", part)
-	if r.code != 1 || !strings.Contains(r.out, "DAMAGE: ") || !strings.Contains(r.out, "record 1") || !strings.Contains(r.out, "record 3") {
+	if r.code != 1 || !strings.Contains(r.out, "CORRUPT: ") || !strings.Contains(r.out, "record 1") || !strings.Contains(r.out, "record 3") {
 		t.Errorf("exit code %d\n%s%s", r.code, r.out, r.err)
 	}
 	n = clitest.StartNode(t, dir, true) // and a node serves what is around it, and says so
@@ -218,7 +218,7 @@ func TestLogVerifyFindsMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	verify(0, "partitions/1 kk/0", "partitions/2 kk/1", "partitions/3 gone/0 (deleted)", "no damage")
+	verify(0, "partitions/1 kk/0", "partitions/2 kk/1", "partitions/3 gone/0 (deleted)", "no corruption")
 	if out := c.ok("log", "dump", dir); !strings.Contains(out, "partitions/2 kk/1: cluster ") {
 		t.Errorf("dump says\n%s", out)
 	}
@@ -241,9 +241,9 @@ func TestLogVerifyFindsMissing(t *testing.T) {
 	move(away, partition("1"))
 
 	move(partition("3"), away) // what was deleted may be gone
-	verify(0, "3 logs, 1 record: no damage")
+	verify(0, "3 logs, 1 record: no corruption")
 	move(away, partition("7"))
-	verify(0, "a stray: the catalog does not know it", "no damage, 1 stray")
+	verify(0, "a stray: the catalog does not know it", "no corruption, 1 stray")
 	move(partition("7"), partition("3"))
 
 	move(filepath.Join(dir, "catalog"), away)

@@ -66,7 +66,7 @@ func TestLogOfNewestRecords(t *testing.T) {
 	dir := t.TempDir()
 	compactedLog(t, dir)
 	c := newCLI(t, nil)
-	if out := c.ok("log", "verify", dir); !strings.Contains(out, "no damage") || !strings.Contains(out, "offsets [0, 500)") {
+	if out := c.ok("log", "verify", dir); !strings.Contains(out, "no corruption") || !strings.Contains(out, "offsets [0, 500)") {
 		t.Errorf("verify prints %s", out)
 	}
 	out := c.ok("log", "dump", dir)

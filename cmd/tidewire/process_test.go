@@ -179,7 +179,7 @@ func TestServerKilled(t *testing.T) {
 		p.signal(syscall.SIGKILL)
 		<-p.exited
 		want := fmt.Sprintf("%s in %s", prose.Plural(i+1, "record"), prose.Numbered(i+1, "batch", "batches"))
-		if out := c.ok("log", "verify", dir); !strings.Contains(out, want) || !strings.Contains(out, "not closed in good order") {
+		if out := c.ok("log", "verify", dir); !strings.Contains(out, want) || !strings.Contains(out, "not closed cleanly") {
 			t.Errorf("after the kill verify says\n%s", out)
 		}
 	}
@@ -498,7 +498,7 @@ func TestDemo(t *testing.T) {
 	var story strings.Builder
 	for line := p.line(); line != "" || story.Len() < 900; line = p.line() {
 		story.WriteString(line + "\n")
-		if line == "What was acknowledged is what is there." {
+		if line == "Every acknowledged record is there." {
 			break
 		}
 		select {

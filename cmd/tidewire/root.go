@@ -56,7 +56,7 @@ func plainUsage(c *cobra.Command) {
 const rootLong = `Tidewire is a durable streaming broker. A node acknowledges a record after a majority of its
 replicas have fsynced it. With three replicas, acknowledged records survive the loss of one node.
 
-This program runs a node, and has the commands to use and examine one.`
+This binary runs a node, and has the commands to use and examine one.`
 
 const rootExample = `  tidewire dev                          # run a node in this terminal, for experiments
   tidewire pub orders.new 'hello'       # in another terminal: publish a record

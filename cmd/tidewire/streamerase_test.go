@@ -90,7 +90,7 @@ func TestEraseInterrupted(t *testing.T) {
 		}
 	}
 	code, said := interrupted(t, nil, begun, "stream", "purge", "users", "--key", "4711", "--yes", "--server", n.Addr().String())
-	if code != problem.ExitInterrupted || !strings.Contains(said, "the nodes go on erasing") {
+	if code != problem.ExitInterrupted || !strings.Contains(said, "the nodes continue erasing") {
 		t.Errorf("exit code %d: %s", code, said)
 	}
 }

@@ -58,7 +58,7 @@ func TestPreviewsCountTieredBytes(t *testing.T) {
 	c := newCLI(t, n)
 	c.ok("stream", "create", "logs", "--tier-after", "1ms")
 	c.typing(strings.Repeat("a line\n", 500)).ok("pub", "logs")
-	moved := regexp.MustCompile(`on disk and [0-9.]+ KiB in the object store`)
+	moved := regexp.MustCompile(`on disk and [0-9.]+ KiB in object storage`)
 	question := func(args ...string) string {
 		c.typed = true
 		defer func() { c.typed = false }()

@@ -22,8 +22,8 @@ var commit string
 
 // versionInfo is the result of tidewire version, as --json prints it.
 type versionInfo struct {
-	Version  string `json:"version" doc:"version of this program"`
-	Commit   string `json:"commit" doc:"commit that the program was built from"`
+	Version  string `json:"version" doc:"version of this binary"`
+	Commit   string `json:"commit" doc:"commit that the binary was built from"`
 	Modified bool   `json:"modified" doc:"the source had changes that are not in the commit"`
 	Go       string `json:"go" doc:"version of Go"`
 	Platform string `json:"platform" doc:"operating system and processor"`

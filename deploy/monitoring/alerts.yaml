@@ -37,7 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "no majority of the nodes of {{ $labels.job }} works"
-          description: "`tidewire why` names the cause, and what helps."
+          description: "`tidewire why` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenoleader
       - alert: TidewirePartitionsNotServing
         expr: max by (job, namespace) (cluster:tidewire_findings:max{kind=~"streams-stopped|streams-electing"})
@@ -45,7 +45,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "some partitions of {{ $labels.job }} accept no publishes"
-          description: "`tidewire why` names the streams, the cause, and what helps."
+          description: "`tidewire why` names the streams, the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepartitionsnotserving
       - alert: TidewireNodeLost
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"node-down|node-cut-off"})
@@ -53,7 +53,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} does not answer the other nodes"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenodelost
       # The nodes count these partitions by the rule from which their findings about outages follow.
       - alert: TidewireMajorityAtRisk
@@ -62,15 +62,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "partitions of {{ $labels.job }} that stop if one more node fails: {{ $value }}"
-          description: "A replica of each is down, full, hung, cut off or lagging. `tidewire why` says which node is the cause."
+          description: "A replica of each is down, full, hung, partitioned or lagging. `tidewire why` says which node is the cause."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiremajorityatrisk
       - alert: TidewireFollowerBehind
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="node-behind"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the replicas on {{ $labels.about }} of {{ $labels.job }} are behind their leaders"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          summary: "the replicas on {{ $labels.about }} of {{ $labels.job }} lag behind their leaders"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirefollowerbehind
       - alert: TidewireVersionsDiffer
         expr: count by (job, namespace) (count by (job, namespace, version) (tidewire_build_info)) > 1
@@ -127,7 +127,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has the problem {{ $labels.kind }} ({{ $labels.about }})"
-          description: "`tidewire why` names the cause, and what helps."
+          description: "`tidewire why` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireproblem
       # The range bridges the times in which a node that keeps crashing is down.
       - alert: TidewireRepeatedFailures
@@ -139,7 +139,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has repeated failures: {{ $labels.kind }} ({{ $labels.about }})"
-          description: "`tidewire why` has the counts and the last error, and says what helps."
+          description: "`tidewire why` has the counts and the last error, and says how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirerepeatedfailures
       - alert: TidewireWarning
         expr: cluster:tidewire_findings:other{level="warning"}
@@ -147,7 +147,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has the warning {{ $labels.kind }} ({{ $labels.about }})"
-          description: "`tidewire why` names the cause, and what helps."
+          description: "`tidewire why` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewarning
 
   - name: tidewire-disk
@@ -161,7 +161,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} stores no records, because its disk is almost full"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfull
       # The next two alerts share a kind. The second one fires if the forecast of the node also sees the disk fill.
       - alert: TidewireDiskFillsUp
@@ -171,7 +171,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will soon be full if the present rate goes on"
+          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will soon be full if the current rate continues"
           description: "`tidewire why {{ $labels.about }}` says when, and which stream grows most."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfillsup
       - alert: TidewireDiskFullTomorrow
@@ -201,7 +201,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a write failed on {{ $labels.instance }}"
-          description: "The process ends. All acknowledged records are on disk. Check the disk before you start the node again."
+          description: "The process exits. All acknowledged records are on disk. Check the disk before you start the node again."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewritefailed
       - alert: TidewireDiskHangs
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-hangs"})
@@ -209,7 +209,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} hangs"
-          description: "The node stores nothing until a write returns. Check the disk (dmesg, iostat). `tidewire why` says which streams suffer."
+          description: "The node stores nothing until a write returns. Check the disk (dmesg, iostat). `tidewire why` says which streams are affected."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskhangs
       - alert: TidewireSlowFsync
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-slow"})
@@ -217,7 +217,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} is slow"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowfsync
       # A repair may end the finding between two scrapes. Then only the counter tells of the damage.
       - alert: TidewireDamage
@@ -227,8 +227,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has found damaged records ({{ or $labels.about $labels.instance }})"
-          description: "`tidewire why` lists those that are not repaired yet, and the log of the node all of them. Check the disk in any case."
+          summary: "{{ $labels.job }} has found corrupt records ({{ or $labels.about $labels.instance }})"
+          description: "`tidewire why` lists those that are not repaired yet, and the node log lists all of them. Check the disk in any case."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiredamage
 
   - name: tidewire-clients
@@ -247,7 +247,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "publishers to {{ $labels.about }} of {{ $labels.job }} wait long for their acknowledgements"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowacks
       # The nodes have a finding only for the memory for publishes.
       - alert: TidewireMemoryBudgetFull
@@ -268,32 +268,32 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "retention has deleted records before {{ or $labels.about (print `a consumer of ` $labels.stream) }} of {{ $labels.job }} had finished them"
-          description: "`tidewire why consumer NAME` says how many, and what helps. `tidewire consumer ls` lists the consumers."
+          summary: "retention has deleted records before {{ or $labels.about (print `a consumer of ` $labels.stream) }} of {{ $labels.job }} had processed them"
+          description: "`tidewire why consumer NAME` says how many, and how to fix it. `tidewire consumer ls` lists the consumers."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerlosesrecords
       - alert: TidewireConsumerWillLoseRecords
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-losing"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "retention may soon delete records that {{ $labels.about }} of {{ $labels.job }} has not finished"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          summary: "retention may soon delete records that {{ $labels.about }} of {{ $labels.job }} has not processed"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerwillloserecords
       - alert: TidewireConsumerFallsBehind
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-behind"})
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.about }} of {{ $labels.job }} is behind"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          summary: "{{ $labels.about }} of {{ $labels.job }} is lagging"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerfallsbehind
       - alert: TidewireConsumerStalled
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"consumer-absent|consumer-stuck|consumer-full"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.about }} of {{ $labels.job }} does not get on with its records"
-          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
+          summary: "{{ $labels.about }} of {{ $labels.job }} is stuck"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerstalled
       - alert: TidewireJobsDropped
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-dropping"})

@@ -4,11 +4,11 @@ var nodeDashboard = dashboard{
 	name: "node", title: "Tidewire: a node", help: "Why one node is slow or refuses clients.",
 	variables: []variable{{name: "node", title: "Node", label: "instance", metric: "tidewire_build_info"}},
 	rows: []row{
-		{"Is the node well?", []panel{
+		{"Is the node healthy?", []panel{
 			{kind: "stat", title: "Ready", unit: "bool_yes_no", steps: []step{{0, "red"}, {1, "green"}}, help: "Whether the node can serve clients. `tidewire health` says why it cannot.",
 				queries: []query{{"", `tidewire_ready{NODES}`}}},
 			{kind: "stat", title: "Version", help: "The software of the node.", queries: []query{{"{{version}}", `tidewire_build_info{NODES}`}}},
-			{kind: "stat", title: "Runs for", unit: "s", help: "If this is shorter than you expect, look at the log for the reason of the last end.",
+			{kind: "stat", title: "Runs for", unit: "s", help: "If this is shorter than you expect, look at the log for the reason for the last exit.",
 				queries: []query{{"", `time() - process_start_time_seconds{NODES}`}}},
 			{kind: "stat", title: "Disk free", unit: "bytes", help: "Before less is free than the setting storage.min-free says, the node refuses publishes.",
 				queries: []query{{"", `tidewire_disk_free_bytes{NODES}`}}},
@@ -37,8 +37,8 @@ var nodeDashboard = dashboard{
 				{"streams", `tidewire_log_bytes{NODES}`},
 				{"recycled files", `tidewire_pool_bytes{NODES}`},
 				{"write-ahead log", `tidewire_wal_bytes{NODES}`}}},
-			{title: "Damaged records", unit: "short", help: "Damaged ranges that the node has met, and those that it has fetched again from another node. Check the disk if there are any.", queries: []query{
-				{"damaged", `sum(increase(tidewire_damaged_ranges_total{NODES}[1h]))`},
+			{title: "Corrupt records", unit: "short", help: "Corrupt ranges that the node has found, and those that it has fetched again from another node. Check the disk if there are any.", queries: []query{
+				{"corrupt", `sum(increase(tidewire_damaged_ranges_total{NODES}[1h]))`},
 				{"repaired", `increase(tidewire_repaired_ranges_total{NODES}[1h])`}}},
 		}},
 		{"Memory and processor", []panel{
@@ -70,7 +70,7 @@ var nodeDashboard = dashboard{
 				{"stored", `tidewire_partitions{NODES}`},
 				{"led", `tidewire_raft_leaders{NODES}`},
 				{"without leader", `tidewire_partitions_not_serving{NODES}`}}},
-			{title: "Entries behind", unit: "short", help: "followers: what the slowest follower of this node lacks. uncommitted: what this node has written and no majority has confirmed.", queries: []query{
+			{title: "Replication lag", unit: "short", help: "followers: what the slowest follower of this node lacks. uncommitted: what this node has written and no majority has confirmed.", queries: []query{
 				{"followers", `tidewire_raft_follower_lag_entries{NODES}`},
 				{"uncommitted", `tidewire_raft_commit_lag_entries{NODES}`}}},
 		}},

@@ -11,7 +11,7 @@ homepage: https://github.com/tidewire/tidewire
 license: Apache-2.0
 description: |-
   durable streaming broker
-  Tidewire stores streams of records and passes them on to programs. It
+  Tidewire stores streams of records and passes them on to clients. It
   acknowledges a record after a majority of the replicas have written it to
   disk (fsync).
 

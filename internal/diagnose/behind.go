@@ -30,8 +30,8 @@ func (st *Stream) hotShare(partition uint32) float64 {
 // explainBehind adds a consumer that works, but has old records left.
 func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding {
 	arriving := s.arriving(c)
-	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s is %s behind.", c.Name, prose.Roughly(s.Lag(c))).
-		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
+	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s lags by %s.", c.Name, prose.Roughly(s.Lag(c))).
+		because("It has %s. It processes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
 	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
 		f.because("At these rates it catches up in %s.", prose.Roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
 	} else {
@@ -47,21 +47,21 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	switch st := s.Named[worst.GetStream()]; {
 	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || shares):
 		f.because("%.0f%% of the records that wait in %s/%d have one key, or one subject and no key. They stay in order, so neither more members nor more partitions help.",
-			100*worst.Crowding, worst.Stream, worst.Partition).do("Make its program faster, or have the publishers use more keys.")
+			100*worst.Crowding, worst.Stream, worst.Partition).do("Make its application faster, or have the publishers use more keys.")
 	case c.Queue == nil && st.hotShare(worst.GetPartition()) > 0:
 		f.because("Partition %s/%d gets %.0f%% of the stream's records, probably for a hot key. Only one member reads it, so more members do not help.",
-			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).do("Have the publishers spread their keys, or make its program faster.")
+			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).do("Have the publishers spread their keys, or make its application faster.")
 	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) &&
 		float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
 			do("Look at that member and its machine. See its partitions:", "consumer", "show", c.Name)
 	case shares && st != nil && worst.Crowding > 0:
-		f.do("Make its program faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
+		f.do("Make its application faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
 			"stream", "edit", st.Name, "--partitions", 2*st.Partitions)
 	case shares:
-		f.do("Make its program faster. See where it is behind:", "consumer", "show", c.Name)
+		f.do("Make its application faster. See where it lags:", "consumer", "show", c.Name)
 	default:
-		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
+		f.do("Make its application faster, or run more instances of it. See where it lags:", "consumer", "show", c.Name)
 	}
 	return f
 }

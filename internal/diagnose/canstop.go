@@ -130,10 +130,10 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 { // others cannot grow
 		f.do("Give each of them more replicas:", "stream", "edit", f.Streams[i], "--replicas", enoughReplicas)
 	} else if len(f.Streams) > 0 {
-		f.do("They have stopped already. See why:", "why")
+		f.do("They are already unavailable. See why:", "why")
 	}
 	if !allowed {
-		f.do("If they may wait meanwhile:", "cluster", "can-stop", n.Id, "--allow-few-replicas")
+		f.do("If that outage is acceptable:", "cluster", "can-stop", n.Id, "--allow-few-replicas")
 	}
 }
 
@@ -149,7 +149,7 @@ func (s *Snapshot) explainNeeded(found *Findings, n *Node, streams []*Stream, gr
 	advice := "Wait until they have:"
 	if causes := s.causes(n.Id, groups...); causes != "" {
 		f.because("A majority of the replicas is needed, but %s.", causes)
-		advice = "Mend the other nodes if they need it, and wait:"
+		advice = "Fix the other nodes if they need it, and wait:"
 	} else {
 		f.because("New replicas have not caught up yet.")
 	}

@@ -26,14 +26,14 @@ const (
 	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
 )
 
-var consumerChecks = []string{"consumers: a program uses them, they finish records, keep up, and lose nothing to retention"}
+var consumerChecks = []string{"consumers: a client uses them, they process records, keep up, and lose nothing to retention"}
 
 // AboutConsumer is the name by which findings refer to the consumer.
 func AboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
 
 // describeConsumer says what a consumer does at present.
 func (s *Snapshot) describeConsumer(c *adminv1.Consumer) string {
-	return fmt.Sprintf("reads %s with %s; finishes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c)) + s.delayed(c, "; ")
+	return fmt.Sprintf("reads %s with %s; processes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c)) + s.delayed(c, "; ")
 }
 
 // delayed says after a separator what a queue holds back because of delays; "" if nothing.
@@ -49,19 +49,19 @@ func DescribeDelayed(records uint64, next time.Duration) string {
 	return fmt.Sprintf("%s delayed, the next due in %s", prose.Plural(records, "record"), prose.Roughly(max(next, 0)))
 }
 
-// left says what a consumer has not finished.
+// left describes a consumer's lag.
 func (s *Snapshot) left(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
-		return "nothing left"
+		return "no lag"
 	}
-	said := prose.Plural(c.Lag.Records, "record") + " left"
+	said := prose.Plural(c.Lag.Records, "record")
 	if c.Lag.AtMost {
 		said = "at most " + said
 	}
 	if c.Lag.Oldest != nil {
 		said += ", the oldest " + prose.Roughly(s.Lag(c)) + " old"
 	}
-	return said
+	return "a lag of " + said
 }
 
 // examineConsumers adds what is wrong with consumers. The idle Kafka groups among them get one finding together.
@@ -127,9 +127,9 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 			c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
 			because("It has %s.", s.left(c)).do("To go on sooner, resume it with a NATS client.")
 	case c.MostIdle.GetHalted() != "":
-		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).
+		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
-			do("Give the right back, or have a NATS client with the rights create the consumer again. It keeps its position.")
+			do("Restore the permission, or create the consumer again from a NATS client that has it. The consumer keeps its acks.")
 	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)) && !failures.mayDeploy():
 		// It commits a little as it leaves.
 		explainRebalances(found, &failures.exits).because("It has %s. %s", s.left(c), pollTimeout).
@@ -138,7 +138,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	case absent:
 		s.explainAbsent(found, c, failures)
 	case c.Full:
-		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
+		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it delivers no later ones.", c.Name).
 			because("Each partition has %s.", QueueLimits())
 		if c.Delayed > 0 {
 			f.because("It has %s. Delayed records count for these limits, and hold back later ones that are due.", s.delayed(c, "")).
@@ -167,9 +167,9 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 
 // explainAbsent adds a consumer with a backlog and no members.
 func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures *consumerFailures) {
-	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
+	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no client reads its records.", c.Name).
 		because("It has %s.", s.left(c)).
-		do("Start its program, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
+		do("Start its application, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
 	for _, n := range s.Nodes {
 		if !n.Reachable && n.HeardTime != nil && (s.Now.Sub(n.HeardTime.AsTime())-s.Lag(c)).Abs() < 2*FailureStep {
 			f.because("It stopped at about the same time as node %d, so its clients may know only the address of that node.", n.Id).
@@ -195,13 +195,13 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args ...any) {
 	switch {
 	case slices.ContainsFunc(s.Nodes, s.lossy):
-		f.do("Give up no records yet: the network loses packets, which may be the cause.")
+		f.do("Do not skip or reject records yet: the network loses packets, which may be the cause.")
 	case len(c.Members) > 0 && c.Queue == nil && len(s.suspects(c)) > 0:
-		f.do("Give up no records yet: a quota or the network of a client may be the cause.")
+		f.do("Do not skip or reject records yet: a quota or the network of a client may be the cause.")
 	case !s.outage():
 		f.do(text, args...)
 	default:
-		f.do("Give up no records yet: a stream of the cluster takes no publishes, which may be the cause.")
+		f.do("Do not skip or reject records yet: a stream of the cluster takes no publishes, which may be the cause.")
 	}
 }
 
@@ -241,18 +241,18 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.Con
 	}
 	switch {
 	case r.Rejected:
-		f.because("The queue has given it up, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", c.Queue.DeadLetter)
+		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", c.Queue.DeadLetter)
 		return
 	case r.Failures == 0:
 		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
 	case c.Queue.MaxDeliveries == 0:
-		f.because("The queue never gives up a record that fails.").do("Correct the worker. The queue then goes on by itself.")
+		f.because("The queue redelivers a failing record without limit.").do("Fix the worker. The queue then continues by itself.")
 	default:
-		f.because("The queue gives it up after %s.", prose.Numbered(c.Queue.MaxDeliveries, "delivery", "deliveries")).do("Correct the worker. The queue then goes on by itself.")
+		f.because("The queue stops redelivering it after %s.", prose.Numbered(c.Queue.MaxDeliveries, "delivery", "deliveries")).do("Fix the worker. The queue then continues by itself.")
 	}
-	text := "To make the record a dead letter:"
+	text := "To dead-letter the record:"
 	if c.Queue.DeadLetter == "" {
-		text = "To give the record up; the queue keeps no dead letters:"
+		text = "To drop the record; the queue keeps no dead letters:"
 	}
 	s.adviseSkip(f, c, text, "consumer", "reject", c.Name, r.Offset, "--stream", p.Stream, "--partition", p.Partition)
 }
@@ -272,7 +272,7 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 		said += " with the subject " + r.Subject
 	}
 	if r.Failures == 0 {
-		return said + " is not finished"
+		return said + " is not acked"
 	}
 	if said += " has failed " + prose.Plural(r.Failures, "time"); r.LastError != "" {
 		said += fmt.Sprintf(", last with %q", r.LastError)
@@ -284,7 +284,7 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
 		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
-			do("Look at the whole cluster:", "why")
+			do("Look at the entire cluster:", "why")
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
@@ -295,8 +295,8 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.delayed(c, "")).
 			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", c.Name)
 	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
-		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
-			because("Its programs get only new records.").do("See its offsets:", "consumer", "show", c.Name).
+		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
+			because("Its clients get only new records.").do("See its offsets:", "consumer", "show", c.Name).
 			do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}
 }

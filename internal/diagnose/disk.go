@@ -32,7 +32,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 	case a.DiskFull:
 		f = found.add(LevelProblem, "disk-full", n.About(), "The disk of node %d is almost full, so the node stores no records.", n.Id).unsettling()
 		if n.DiskFloor > 0 && n.DiskFloor >= n.Disk.GetTotalBytes() {
-			f.because("The node is to keep %s free, but its whole disk has only %s.", prose.Size(n.DiskFloor), prose.Size(n.Disk.GetTotalBytes())).
+			f.because("The node must keep %s free, but its entire disk has only %s.", prose.Size(n.DiskFloor), prose.Size(n.Disk.GetTotalBytes())).
 				do("Lower storage.min-free in its configuration, and have it read that:", "config", "reload", "--server", n.Address)
 			s.explainWeakened(f, n)
 			return
@@ -40,7 +40,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		if f.because("%s are free.", free); n.DiskFloor > 0 {
 			f.because("The node keeps %s free (storage.min-free).", prose.Size(n.DiskFloor))
 		}
-		s.explainWeakened(f.because("It goes on by itself when there is space."), n)
+		s.explainWeakened(f.because("It continues by itself when there is space."), n)
 		if used := s.streamBytes(n); used+n.Disk.GetFreeBytes() >= n.DiskFloor {
 			stream = a.LargestStream
 			f.shares(n, stream, "The disks of %s are almost full, so these nodes store no records.")
@@ -48,11 +48,11 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 			f.because("Its streams use only %s, so keeping less of them would not be enough.", prose.Size(used))
 		}
 	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < FullSoon):
-		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the current rate continues.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
 			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
 		stream, f.left = a.FillingStream, a.FullAfter.AsDuration()
-		f.shares(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.left)+" if the present rate goes on.")
+		f.shares(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.left)+" if the current rate continues.")
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
 		at, will := forecast.FullTime, "will probably be"
 		if at == nil {
@@ -109,11 +109,11 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 	text := "Keep only as much of each partition as fits%s, which deletes the oldest records:"
 	if tiered {
 		flag, has = "--tier-bytes", st.Tiering.LocalBytes
-		text = "Keep only as much of each partition on disk as fits%s. The rest moves to the object store:"
+		text = "Keep only as much of each partition on disk as fits%s. The rest moves to object storage:"
 	}
 	switch {
 	case tiered && slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unmoved != "" }):
-		f.because("Its old records cannot move to the object store.")
+		f.because("Its old records cannot move to object storage.")
 	case st.Restoring && st.Mirror == nil, !tiered && (st.Sealed || st.KeepsWhenFull):
 		f.because("A size limit cannot free any of its space.")
 	case limit == nil: // an older version, or the disk has only just become full
@@ -168,7 +168,7 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	case n.DiskHangs:
 		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration())).unsettling()
 		s.explainWeakened(f.because("The node stores nothing until the write returns."), n)
-		f.do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg. The node goes on by itself when the disk does.")
+		f.do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg. The node continues by itself when the disk does.")
 		return
 	case slower:
 		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
@@ -178,7 +178,7 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	}
 	switch {
 	case f != nil:
-		f.after(burstPatience).because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
+		f.after(burstPatience).because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
 			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
 		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
 			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
@@ -207,7 +207,7 @@ func (s *Snapshot) examineDeleting(found *Findings, n *Node) {
 	if _, _, differ := s.clocks(); n.Activity.ClockDistrusted && !differ {
 		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
 			shares(n, "", "No records are deleted for their age, and no deleted streams are purged, on %s.").
-			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node goes on when the clocks agree and have been steady for a while.").
+			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node continues when the clocks agree and have been steady for a while.").
 			do("Correct the clocks if they are wrong.")
 	}
 }

@@ -140,7 +140,7 @@ func (all Findings) Summary() string {
 type Report struct {
 	About    string   `json:"about" doc:"what was examined: cluster, or a kind and a name"`
 	OK       bool     `json:"ok" doc:"there is no problem and no warning"`
-	State    string   `json:"state" doc:"what it does at present, in a line"`
+	State    string   `json:"state" doc:"what it does now, in a line"`
 	Findings Findings `json:"findings" doc:"what was found, the most serious first"`
 	Checked  []string `json:"checked" doc:"what the command has looked at"`
 }

@@ -146,9 +146,9 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 			continue
 		}
 		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
-			because("The stream %s, whether consumers have finished the records or not.", st.keeps())
+			because("The stream %s, whether consumers have processed the records or not.", st.keeps())
 		if near {
-			f.because("In partition %d, the oldest unfinished record has reached %.0f%% of that.", p.Partition, 100*part)
+			f.because("In partition %d, the oldest unprocessed record has reached %.0f%% of that.", p.Partition, 100*part)
 		}
 		s.adviseKeeping(f, "Keep more until the consumer has caught up:", st, c, l)
 	}
@@ -203,7 +203,7 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 		level = levelNote
 	}
 	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what, prose.Plural(c.Lost, "record")).
-		because("%s deleted them before the consumer had finished them.", cause)
+		because("%s deleted them before the consumer had processed them.", cause)
 	if atLeast < c.Lost {
 		f.because("Some may not have matched its filters.")
 	}
@@ -217,7 +217,7 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 		}
 	}
 	if known && since == 0 && len(c.Members) == 0 {
-		f.do("Start its program. It learns which records are missing, and goes on with the oldest that is left.")
+		f.do("Start its application. It learns which records are missing, and continues with the oldest remaining one.")
 	}
 	f.do("See where it has lost them. A backup may still have them:", "consumer", "show", c.Name)
 }

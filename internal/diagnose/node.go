@@ -85,7 +85,7 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		heard = "has not answered for " + prose.Roughly(max(s.Now.Sub(n.HeardTime.AsTime()), 0))
 	}
 	if n.GivenUp {
-		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was given up when the cluster was recovered.", n.Id, n.Address).unsettling().
+		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was abandoned when the cluster was recovered.", n.Id, n.Address).unsettling().
 			because("Until it is replaced, its partitions get no new copies.").
 			do(fmt.Sprintf("Start a new node with an empty directory and --replace %d.", n.Id)).
 			do("Or lower the replicas of any stream that needs all nodes, and remove it:", "cluster", "remove", n.Id)
@@ -105,12 +105,12 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		f.because("Its certificate is revoked, so the other nodes refuse it.").
 			do("Give it a certificate with a new key, from `tidewire cert node`, and start it.")
 	case n.Port == PortRefuses:
-		f.because("It does not run: its machine refuses connections to its port.").do("Start it again. If it has ended by itself, its log says why.")
+		f.because("It does not run: its machine refuses connections to its port.").do("Start it again. If it has exited by itself, its log says why.")
 	case n.Port == PortAccepts:
 		f.because("Its process hangs: the port accepts connections, and nothing follows. A node whose certificate or secret is refused looks the same.").
 			do("Look at its log, and restart it.")
 	default:
-		f.because("It is cut off from the other nodes, or its machine is off: connections to it get no reply at all.").
+		f.because("It is partitioned from the other nodes, or its machine is off: connections to it get no reply at all.").
 			do("Repair the network to its machine, or start the machine and the node.").
 			do("If it answers you, only the network between the nodes is cut:", "why", "--server", n.Address)
 	}
@@ -145,7 +145,7 @@ func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
 		f.because("Its disk has the only copy of partitions of %s, so replacing it loses their records.", prose.SomeNames(only))
 	}
 	if len(names) > 0 {
-		f.because("These streams go on with fewer replicas: %s.", prose.SomeNames(names))
+		f.because("These streams continue with fewer replicas: %s.", prose.SomeNames(names))
 	}
 }
 
@@ -163,7 +163,7 @@ func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 		}
 	}
 	if len(names) > 0 {
-		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is cut off from %s.", n.Id, prose.SomeNames(names)).unsettling().after(patience).
+		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is partitioned from %s.", n.Id, prose.SomeNames(names)).unsettling().after(patience).
 			because("All of them run, but a replica gets no records from a leader that it does not reach. " +
 				"Core NATS messages between them are lost.").
 			do("Check routes and firewalls between their machines, in both directions.")
@@ -201,7 +201,7 @@ func (s *Snapshot) examineLag(found *Findings, n *Node) {
 	default:
 		return
 	}
-	f.shares(n, "", "The replicas on %s are behind their leaders.").
+	f.shares(n, "", "The replicas on %s lag behind their leaders.").
 		unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
 		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
 }

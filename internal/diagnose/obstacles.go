@@ -20,7 +20,7 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), t.Words)
 		others := f.Do
 		f.Do, f.refusal = nil, t.Words
-		f.do("Correct that, and restart the client if it has given up.")
+		f.do("Correct that, and restart the client if it has stopped retrying.")
 		if f.Kind == "consumer-stuck" || f.Kind == "consumer-full" { // the client may be that of another team, with the same name
 			f.Do = append(f.Do, others...)
 		}

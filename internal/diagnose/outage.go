@@ -17,7 +17,7 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	switch {
 	case s.isolated():
 		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked),
-			"Node %d is cut off, or the other machines are off: it reaches no other node.", s.Asked).unsettling().
+			"Node %d is partitioned, or the other machines are off: it reaches no other node.", s.Asked).unsettling().
 			because("Connections to %s get no reply at all, so it has no majority. It cannot tell which side has failed.",
 				prose.SomeNames(s.Addresses()[1:])).
 			do("Ask another node. If that answers, repair the network of this one:", "why", "--server", s.Addresses()[1]).
@@ -27,7 +27,7 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	case !s.commits(catalog):
 		found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted.").unsettling().
 			because("That needs %d of the %d nodes that vote, but %s.", len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
-			do("Bring these nodes back. If their disks are lost for good, `tidewire cluster recover` lets the cluster go on from one node.")
+			do("Start or fix these nodes. If their disks are permanently lost, `tidewire cluster recover` lets the cluster continue from one node.")
 	}
 	givenUp := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.GivenUp })
 	if will := min(len(s.Nodes)-1+len(s.Nodes)%2, 5); len(catalog.Replicas) < will && !givenUp {
@@ -93,7 +93,7 @@ func (s *Snapshot) adviseMending(f *Finding, streams []*Stream, groups []*Group)
 		return 2*len(blank) >= len(g.voters())
 	}
 	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {
-		f.do("Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself.")
+		f.do("Start or fix these nodes; their own findings say how. Publishing then resumes by itself.")
 	}
 	s.explainDoubts(f, groups)
 	s.adviseRecovery(f, streams)

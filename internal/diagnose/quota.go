@@ -37,7 +37,7 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 	for _, r := range s.reached() {
 		what := "The cluster has refused requests of %s in the last minute: its quota %s is %d."
 		if r.Rate {
-			what = "The cluster has slowed %s down in the last minute: its quota %s is %d a second."
+			what = "The cluster has throttled %s in the last minute: its quota %s is %d a second."
 		}
 		f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
 			do("See what it uses:", "quota", "ls", r.Who).

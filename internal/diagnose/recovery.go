@@ -193,7 +193,7 @@ func (s *Snapshot) examineCatalogDoubt(found *Findings) bool {
 		if ids := s.waitsFor(new(Group), &Replica{Unheard: n.CatalogUnheard}); len(ids) > 0 {
 			found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted, and nodes cannot finish their start.").unsettling().
 				because("Node %d may have lost changes of the catalog that it acknowledged. It waits for %s, which may have the only good copy.", n.Id, nodeNames(ids)).
-				do("Bring back " + nodeNames(ids) + ". If that is impossible, `tidewire cluster recover` lets the cluster continue from one node.")
+				do("Start or fix " + nodeNames(ids) + ". If that is impossible, `tidewire cluster recover` lets the cluster continue from one node.")
 			return true
 		}
 	}

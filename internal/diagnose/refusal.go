@@ -174,7 +174,7 @@ func explainRefusal(found *Findings, level string, t *tally) {
 			f.do("Create the consumer again. Somebody has deleted it, or it had no client for its inactive_threshold.")
 			return
 		}
-		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--door", t.Protocol)
+		f.do("Correct that. To see whether the client is still connected:", "client", "ls", "--protocol", t.Protocol)
 	default:
 		f.do("Correct that. The reference has the usual causes:", "explain", t.Reason)
 	}

@@ -28,7 +28,7 @@ func (f *Finding) nameBusiest(nodes ...*Node) {
 		if c := n.Load.Busiest; c.Publishes+c.Reads >= leastBusy {
 			f.because("Most client traffic of node %d comes from the %s, which publishes %s/s and reads %s/s there.", n.Id, c.Sender,
 				prose.Size(uint64(c.Publishes)), prose.Size(uint64(c.Reads))).
-				do("If that client is the cause, slow it down or give it a quota.")
+				do("If that client is the cause, reduce its traffic, or throttle it with a quota.")
 			return
 		}
 	}

@@ -15,11 +15,11 @@ const MostClockSpread = time.Minute
 // examineShared adds the troubles that several nodes usually have together, each once.
 func (s *Snapshot) examineShared(found *Findings) {
 	s.examineDamage(found)
-	s.examineStore(found, LevelProblem, "Readers of old records wait, because %s cannot read the object store.", func(n *Node) string { return n.Unread })
-	s.examineStore(found, levelWarning, "Old records stay on the disks, because %s cannot move them to the object store.", func(n *Node) string { return n.Unmoved })
+	s.examineStore(found, LevelProblem, "Readers of old records wait, because %s cannot read from object storage.", func(n *Node) string { return n.Unread })
+	s.examineStore(found, levelWarning, "Old records stay on the disks, because %s cannot move them to object storage.", func(n *Node) string { return n.Unmoved })
 	if first, last, differ := s.clocks(); differ {
 		found.add(levelWarning, "clocks-differ", "cluster", "The clocks of the nodes differ by %s.", last.Clock.Sub(first.Clock).Round(time.Second)).unsettling().
-			because("That of node %d is ahead of that of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
+			because("The clock of node %d is ahead of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
 			do("Set them by NTP.")
 	}
 	s.examineVersions(found)
@@ -66,7 +66,7 @@ func (s *Snapshot) examineStore(found *Findings, level, format string, why func(
 	}
 	if len(ids) > 0 {
 		found.add(level, "store-fails", "cluster", format, nodeNames(ids)).unsettling().because("The last error: %s.", reason).
-			do("Check that the store runs or is mounted, and the address and the credentials in the settings of tiering. " +
+			do("Check that the object storage is running or mounted, and check its address (tiering.store) and credentials. " +
 				"The nodes try again by themselves.")
 	}
 }
@@ -84,7 +84,7 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		}
 	}
 	for _, d := range all {
-		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream, "Offsets %d to %d of stream %s, partition %d, are damaged on the disk of %s.",
+		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream, "Offsets %d to %d of stream %s, partition %d, are corrupt on the disk of %s.",
 			d.Start, d.End-1, d.Stream, d.Partition, nodeNames(nodes[d])).unsettling()
 		switch d.Repair {
 		case RepairLost:
@@ -95,7 +95,7 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		case RepairWaits:
 			f.because("They will be fetched again when a node with a good copy answers.")
 		case RepairNever:
-			f.because("The stream keeps only the newest records of each key, and the node cannot tell which it had there.").
+			f.because("The stream is compacted, and the node cannot tell which records it had there.").
 				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %s.", nodes[d][0]))
 		default:
 			f.because("They are being fetched again from another node.")
@@ -103,7 +103,7 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		f.do("Check the disk.")
 	}
 	for _, n := range slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.MoreDamaged == 0 }) {
-		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id, prose.Numbered(n.MoreDamaged, "more damaged range", "more damaged ranges")).unsettling().
+		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id, prose.Numbered(n.MoreDamaged, "more corrupt range", "more corrupt ranges")).unsettling().
 			do("Check the disk.")
 	}
 }

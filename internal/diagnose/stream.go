@@ -142,7 +142,7 @@ func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 	if a.SinceRead != nil {
 		f.because("A client last read it %s ago.", prose.Roughly(a.SinceRead.AsDuration()))
 	}
-	f.do("Start the program that should read it. If that runs, compare its filter with the subjects of the records:",
+	f.do("Start the application that should read it. If that runs, compare its filter with the subjects of the records:",
 		"sub", st.Subjects[len(st.Subjects)-1], "--last", 5, "--no-follow", "-o", "wide")
 }
 
@@ -161,7 +161,7 @@ func examineArrivals(found *Findings, st *Stream) {
 	default:
 		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s since the nodes that have led it were started.", st.Name)
 	}
-	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
+	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a client publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
@@ -182,7 +182,7 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
 		f := found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
-			because("It %s, but retention deletes only whole segments.", st.keeps())
+			because("It %s, but retention deletes only entire segments.", st.keeps())
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Activity != nil }); i >= 0 {
 			f.because("So each partition can have up to %s more.", prose.Size(s.Nodes[i].Activity.SegmentBytes))
 		}

@@ -12,7 +12,7 @@ import (
 func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	p := c.MostIdle
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
-		"Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
+		"Consumer %s is stuck: it has processed nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
 		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
@@ -50,7 +50,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			"or keeps retrying the record at offset %d.",
 			p.Owner, offset)
 	case c.Queue == nil && p.Owner != "":
-		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
+		f.because("The client %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case c.Queue == nil && c.Speed > 0:
 		explainUnread(f, c)
 		return
@@ -58,12 +58,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.",
 			prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 	default:
-		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
+		f.because("Its clients are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
 	if len(stuck) > 1 {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
-	f.do("Look at the log of the program, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
+	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
 		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
 			"consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)

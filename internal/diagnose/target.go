@@ -89,7 +89,7 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 		return Target{}, &problem.Error{ID: explain.AmbiguousName, What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), Code: problem.ExitUsage,
 			Todo: "say which: " + strings.Join(commands, ", or ")}
 	case kind == KindSubject && invalid != nil:
-		return Target{}, &problem.Error{ID: explain.Usage, What: "that is no subject", Err: invalid, Code: problem.ExitUsage, Todo: "see tidewire why --help"}
+		return Target{}, &problem.Error{ID: explain.Usage, What: "that is not a subject", Err: invalid, Code: problem.ExitUsage, Todo: "see tidewire why --help"}
 	case kind == KindSubject, kind == "" && invalid == nil && (len(s.capturing(name)) > 0 || strings.ContainsAny(name, ".*>") && !strings.Contains(name, ":")):
 		return Target{KindSubject, name}, nil
 	}

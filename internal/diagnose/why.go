@@ -51,7 +51,7 @@ func (s *Snapshot) examine(t Target) *Report {
 	s.examineCredentials(found, t)
 	s.examineRefusals(found, t)
 	r.Checked = append(r.Checked, "failures: refused clients, expiring tokens, redeliveries, dropped records, rebalances, restarts and background tasks")
-	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
+	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, corrupt records and object storage")
 	return r
 }
 

@@ -29,7 +29,7 @@ var adminEntries = []Entry{
 	{ETagMismatch, "the stream has changed",
 		"The request has the etag of an older version of the stream, because another client has changed the stream. " +
 			"This request changed nothing.",
-		"Read the stream again and decide whether the change is still right. Then repeat the request with the new etag."},
+		"Read the stream again and decide whether the change still applies. Then repeat the request with the new etag."},
 	{RequestIDReused, "the request id was used before",
 		"Another request used the same request_id within the last hour. This request changed nothing.",
 		"Use a new id, such as a UUID, for each change. Use an id again only to repeat exactly the same request."},
@@ -38,7 +38,7 @@ var adminEntries = []Entry{
 		"If you want to undelete the stream, there is nothing to do. " +
 			"To delete it and its data at once, run `tidewire stream rm NAME --purge`. In the API, purge it with force."},
 	{NoSettings, "the node has no configuration to show",
-		"A program that embeds the node has started it without a configuration loader.",
+		"An application that embeds the node has started it without a configuration loader.",
 		"Start the node with `tidewire server` or `tidewire dev`."},
 	{BadSettings, "the configuration cannot be reloaded",
 		"The configuration that the node has read again is not valid. The node ignores all of it and continues with the old one.",
@@ -47,13 +47,13 @@ var adminEntries = []Entry{
 		"The node runs without the part that knows the other nodes.",
 		"Ask another node, or update this one."},
 	{Lockout, "nobody could change the rules",
-		"After this change nobody would have the right admin on >, or not the administrator who makes the change. " +
-			"The rules are as they were.",
-		"First give another administrator the right: `tidewire acl allow NAME admin '>'`. " +
-			"Then let that administrator make the change, which proves that the name is right."},
+		"After this change the administrator who makes it, or everybody, would lack the admin permission on >. " +
+			"The ACLs are unchanged.",
+		"First give another administrator the permission: `tidewire acl allow NAME admin '>'`. " +
+			"Then let that administrator make the change, which proves that the name is correct."},
 	{UnknownRule, "no such rule",
-		"There has never been a rule with this number.",
-		"`tidewire acl ls` shows the rules and their numbers."},
+		"There has never been an ACL with this number.",
+		"`tidewire acl ls` shows the ACLs and their numbers."},
 	{NoTokens, "the node takes no tokens",
 		"A token needs an encrypted connection, and this node has no certificates.",
 		"Make certificates with `tidewire cert init`, and start the node with --certs. " +
@@ -67,7 +67,7 @@ var adminEntries = []Entry{
 		"Add a node, start one that is down, undrain one, or give the stream fewer replicas: the message says what is missing. " +
 			"Then repeat the command. `tidewire cluster status` shows the nodes and their problems."},
 	{UnknownConsumer, "no such consumer",
-		"The cluster remembers no consumer or queue with this name. A consumer begins to exist when a program uses it for the first time.",
+		"The cluster remembers no consumer or queue with this name. A consumer is created when a client uses it for the first time.",
 		"List the consumers with `tidewire consumer ls`."},
 	{UnknownClient, "no such client",
 		"No client with this id is connected. An id belongs to one connection: a client that connects again gets a new one.",
@@ -76,8 +76,8 @@ var adminEntries = []Entry{
 		"Only the node to which a client is connected knows it. That node does not answer, or runs a version that cannot list its clients.",
 		"`tidewire cluster status -o wide` shows the nodes and their versions. Start or update the node, and repeat the command."},
 	{GroupInUse, "a Kafka group has members",
-		"Kafka clients keep their positions in memory. So nobody can move or remove the consumer of a group while the group has members that read its streams.",
-		"Stop the programs of the group, and repeat the command. A program that was killed stays a member for its `session.timeout.ms`."},
+		"Kafka clients keep their offsets in memory. So nobody can move or remove the consumer of a group while the group has members that read its streams.",
+		"Stop the clients of the group, and repeat the command. A client that was killed stays a member for its `session.timeout.ms`."},
 	{NotRecoverable, "partition recovery refused",
 		"`tidewire partition recover` discards all replicas but one. So it refuses a partition that has a leader or can elect one, " +
 			"and one whose replicas it cannot compare. Nothing was changed.",

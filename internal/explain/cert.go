@@ -10,7 +10,7 @@ const (
 
 var certEntries = []Entry{
 	{CertFailed, "certificate not made",
-		"This program could not make, renew or list certificates, for the reason that the message gives.",
+		"The command could not make, renew or list certificates, for the reason that the message gives.",
 		"Correct that and try again. `tidewire cert` never replaces a private key or a CA."},
 	{CertExists, "the certificate exists",
 		"The directory has a CA or a certificate already. The command changed nothing.",

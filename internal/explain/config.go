@@ -7,14 +7,14 @@ var configEntries = []Entry{
 			"configuration.",
 		"Give the path of a file that this user can read. `tidewire config check FILE` tests it."},
 	{2101, "the configuration is not YAML",
-		"The file breaks the rules of YAML at the line and column that the message names. " +
+		"The file is not valid YAML at the line and column that the message names. " +
 			"Often the reason is a tab, a missing space after a colon, or an unclosed quote. " +
 			"The text must be UTF-8, or UTF-16 with a byte-order mark.",
 		"Correct that line. `tidewire config example` prints a file to start from."},
 	{2102, "unknown setting",
 		"A key in the file, or an environment variable whose name looks like a setting, is not a setting. " +
 			"The node does not ignore it, because a limit with a misspelt name would have no effect. " +
-			"For a variable that may belong to another program, the node only logs a warning.",
+			"For a variable that may belong to another application, the node only logs a warning.",
 		"Correct the name as suggested, or remove it. `tidewire config example` lists every setting."},
 	{2103, "a value of the wrong type",
 		"The value is not what the setting takes: a number, a duration, a number of bytes, or one of a few words. " +
@@ -29,6 +29,6 @@ var configEntries = []Entry{
 		"Keep one of them. The message names both places."},
 	{2106, "settings contradict each other",
 		"Each value is allowed, but not together with the others. For example, others can reach the address, but insecure is not set. " +
-			"Or the parts of the memory are larger than the whole. Or a required setting is missing.",
+			"Or the memory budgets add up to more than the limit allows. Or a required setting is missing.",
 		"Do as the message says. It names the settings, their values, and which of them to change."},
 }

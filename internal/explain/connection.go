@@ -21,7 +21,7 @@ const (
 
 var connectionEntries = []Entry{
 	{Refused, "connection refused",
-		"The machine answers, but no program listens on that port.",
+		"The machine answers, but no process listens on that port.",
 		"Check that the node is running and that this is its address. " +
 			"`tidewire context ls` shows the address in use, and --server or TIDEWIRE_SERVER names another. " +
 			"`tidewire dev` starts a node to try things on."},
@@ -37,12 +37,12 @@ var connectionEntries = []Entry{
 			"A load balancer or a port-forward that reaches no node looks the same.",
 		"Check the port. A node listens on 7420, unless --listen names another. Behind a proxy, check that a node is ready."},
 	{TLSOnPlain, "the port requires TLS",
-		"The port requires TLS, and this program connected without it.",
+		"The port requires TLS, and the command connected without it.",
 		"Give the directory with your certificates with --certs or TIDEWIRE_CERTS, or a token with --token-file or TIDEWIRE_TOKEN. " +
 			"`tidewire context add` remembers them together with the address."},
 	{VersionGap, "no common protocol version",
-		"There is no version of the protocol that both the node and this program support.",
-		"Compare `tidewire version` here and on the node, and update the older program."},
+		"There is no version of the protocol that both the node and this binary support.",
+		"Compare `tidewire version` here and on the node, and update the older binary."},
 	{Unreachable, "the machine cannot be reached",
 		"There is no route to the machine's network, or a router says that the machine cannot be reached.",
 		"Check the address, and check that this machine is connected to the right network."},
@@ -53,25 +53,25 @@ var connectionEntries = []Entry{
 		"The given address is not HOST or HOST:PORT.",
 		"Give HOST:PORT, such as 127.0.0.1:7420, with --server, TIDEWIRE_SERVER or a context."},
 	{NotConnected, "no connection",
-		"This program could not connect, for the reason that the message gives.",
+		"The command could not connect, for the reason that the message gives.",
 		"Correct that, or name another node with --server or TIDEWIRE_SERVER."},
 	{NoAdminService, "no admin service",
 		"The node does not support this request of the admin API, because it runs another version.",
-		"Compare `tidewire version` here and on the node, and update the older program."},
+		"Compare `tidewire version` here and on the node, and update the older binary."},
 	{AdminElsewhere, "admin address not reached",
 		"The node serves the admin API, metrics and health at an address of its own (`admin.listen`). The address that it names cannot be reached from here, or leads to another cluster. " +
 			"Usually there is a port mapping, tunnel or proxy between this machine and the node.",
 		"Give the address that leads to `admin.listen` from here: `--server ADDRESS`. " +
 			"A command that also talks to the port of the clients, such as `tidewire stream rm`, takes both addresses with a comma between them. So does a context."},
 	{NoTLS, "the node does not use TLS",
-		"This program has certificates or a token, so it uses TLS, but the node has no certificates. The program sends a token only with TLS.",
+		"The command has certificates or a token, so it uses TLS, but the node has no certificates. It sends a token only with TLS.",
 		"Leave out --certs, --token-file, TIDEWIRE_CERTS and TIDEWIRE_TOKEN for this node, or give the address of a node with TLS."},
 	{Untrusted, "the node's certificate is not accepted",
-		"The node's certificate is from another CA than the certificates or the token of this program, or it has expired. " +
+		"The node's certificate is from another CA than the certificates or the token of the command, or it has expired. " +
 			"The node may belong to another cluster, or something else may answer in its place.",
 		"Check the address, and use the certificates or a token of that cluster. " +
 			"`tidewire cert ls` shows which CA a directory has, and when certificates expire."},
 	{BadProof, "the certificates or the token cannot be used",
-		"The directory of certificates or the token that this program was given is missing, damaged or expired. The message says what is wrong.",
+		"The directory of certificates or the token that the command was given is missing, corrupt or expired. The message says what is wrong.",
 		"Make a certificate with `tidewire cert client NAME`, renew it with `tidewire cert renew`, or make a token with `tidewire token create NAME`."},
 }

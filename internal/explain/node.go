@@ -42,14 +42,14 @@ var nodeEntries = []Entry{
 		"Name an empty directory, or restore the files that belong there."},
 	{DataDirVersion, "the data directory is from another version",
 		"Another version of Tidewire wrote the data directory, and this version cannot read all of it. " +
-			"Nothing is damaged, and this version changed nothing.",
+			"Nothing is corrupt, and this version changed nothing.",
 		"Run the version that wrote it."},
 	{DataDirDamaged, "the data directory is damaged",
 		"A file that the node needs is missing, has a wrong checksum or does not fit the other files. The node left that file as it is.",
-		"Copy the data directory to a safe place, then run `tidewire log verify DIR`, which names the damaged files. " +
+		"Copy the data directory to a safe place, then run `tidewire log verify DIR`, which names the corrupt files. " +
 			replaceInCluster + "On a standalone node, you can restore a single sealed segment from a copy of the same node. " +
 			"That is a .seg file that has an .idx file with the same number beside it, both here and in the copy. " +
-			"Never restore single manifests, snapshots or votes. In all other cases restore the whole directory. " +
+			"Never restore single manifests, snapshots or votes. In all other cases restore the entire directory. " +
 			"It then lacks the records that were stored after the copy was made."},
 	{DataDirReadOnly, "the data directory is on a read-only file system",
 		"The file system is mounted read-only. The kernel may have done that after an error (see dmesg).",
@@ -86,7 +86,7 @@ var nodeEntries = []Entry{
 		"If the cluster has certificates, the secret is beside them: name their directory with --certs. " +
 			"Otherwise give every node the same cluster.secret of at least 16 characters, in its configuration file or in TIDEWIRE_CLUSTER_SECRET."},
 	{Certificates, "the node's certificates cannot be used",
-		"A file in the node's directory of certificates is missing or damaged, has expired, or belongs to another CA or to a client. " +
+		"A file in the node's directory of certificates is missing or corrupt, has expired, or belongs to another CA or to a client. " +
 			"Or the node has a token to get certificates, and the cluster does not accept the token. The message says which.",
 		"Make a certificate for the node with `tidewire cert node NAME`, copy its directory to this machine, and name it with --certs. " +
 			"Or make a token with `tidewire token create --node`, and start the node with --join and --token. " +
@@ -102,9 +102,9 @@ var nodeEntries = []Entry{
 			"The cluster never accepts its data again.",
 		"Stop the service and delete the data directory. To add the machine again, start a node on an empty directory with --join."},
 	{RecoveryRefused, "no recovery from this node",
-		"`tidewire cluster recover` gives up all other nodes for good. So it refuses while one of them runs, and for a directory whose node is no member of a cluster. " +
+		"`tidewire cluster recover` permanently abandons all other nodes. So it refuses while one of them runs, and for a directory whose node is not a member of a cluster. " +
 			"Nothing was changed.",
-		"If most nodes still have their data, start them: the cluster then needs no recovery. Otherwise stop all nodes, and name the data directory of one that is left."},
+		"If most nodes still have their data, start them: the cluster then needs no recovery. Otherwise stop all nodes, and name the data directory of a surviving one."},
 	{NodeFailed, "the node failed",
 		"An unexpected error happened. The log line has the details.",
 		"Start the node again, and report the error together with the log."},
@@ -114,7 +114,7 @@ var nodeEntries = []Entry{
 			"The node never repeats a failed sync, because the kernel may have dropped the data that it could not write.",
 		"Check the disk (dmesg, SMART), then start the node again. It recovers what is on disk."},
 	{DiskFull, "the disk is full",
-		"Another program filled the disk before the node could refuse publishes, or the node is configured to keep no space free. " +
+		"Another process filled the disk before the node could refuse publishes, or the node is configured to keep no space free. " +
 			"No acknowledged record is lost.",
 		"Free space or inodes on the file system of the data directory (df, df -i), then start the node again. " +
 			"While the node is stopped, you can delete the files in pool/ and the file reserve, which hold no data. " +
@@ -128,7 +128,7 @@ var nodeEntries = []Entry{
 		"Mount the directory or put it back, then start the node again. " +
 			"If the message says that the node has saved its records, only start it again."},
 	{CatalogUnreadable, "the catalog cannot be read",
-		"The catalog says which streams exist. Its log is damaged or cannot be decoded. The node changed and deleted nothing.",
+		"The catalog says which streams exist. Its log is corrupt or cannot be decoded. The node changed and deleted nothing.",
 		"Copy the data directory to a safe place. " + replaceInCluster +
 			"If no other replica has the command either, stop all nodes and run `tidewire cluster recover`. " +
 			"On a standalone node, restore its directory catalog/ from a copy of the same node. " +

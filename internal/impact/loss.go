@@ -142,7 +142,7 @@ func (l *Loss) Text(stream string) string {
 	if l.records == 0 {
 		fmt.Fprintf(&b, "the new limits may permanently delete records from stream %s\n", stream)
 	} else {
-		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes whole segments)\n",
+		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes entire segments)\n",
 			prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
 	}
 	for _, part := range slices.Concat(l.queues, l.parts[:min(len(l.parts), mostParts)]) {

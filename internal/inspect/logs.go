@@ -151,7 +151,7 @@ func (s *Logs) CheckStopped() error {
 		}
 		pid, _ := io.ReadAll(io.LimitReader(f, 32))
 		return &problem.Error{ID: explain.NodeRuns, What: "a node runs on " + filepath.Join(abs, up), Code: problem.ExitDataDir,
-			Err:  fmt.Errorf("process %s holds its lock, and its unfinished writes would look like damage", strings.TrimSpace(string(pid))),
+			Err:  fmt.Errorf("process %s holds its lock, and its incomplete writes would look like corruption", strings.TrimSpace(string(pid))),
 			Todo: "stop that process first, or examine a copy of the directory"}
 	}
 	return nil
@@ -199,7 +199,7 @@ func (s *Logs) Close() { s.fs.Close() }
 func Unreadable(err error) string {
 	switch {
 	case errors.Is(err, storage.ErrRemoved):
-		return "was deleted; its files are being given away"
+		return "was deleted; its files are being recycled"
 	case errors.Is(err, storage.ErrNoManifest):
 		return "has segments but no manifest"
 	case errors.Is(err, errMissing):

@@ -47,7 +47,7 @@ type Damage struct {
 	Path     string `json:"path,omitempty" doc:"file"`
 	Position int64  `json:"position" doc:"byte in the file"`
 	Start    uint64 `json:"start_offset" doc:"first offset that cannot be read"`
-	End      uint64 `json:"end_offset" doc:"first offset after the damage"`
+	End      uint64 `json:"end_offset" doc:"first offset after the corruption"`
 	Reason   string `json:"reason" doc:"what is wrong"`
 }
 

@@ -20,7 +20,7 @@ func TestClusterBackupAfterAcks(t *testing.T) {
 	worker, err := jobs.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "worker"})
 	must(t, err)
 	must(t, next(t, worker).DoubleAck(ctx))
-	run("stream show JOBS", "until a consumer has finished it")
+	run("stream show JOBS", "until a consumer has acked it")
 	run("backup create "+store, "new: 2 records")
 	run("backup create "+store, "new: 0 records")
 	run("stream rm JOBS --purge --yes", "JOBS")

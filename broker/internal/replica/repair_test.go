@@ -22,7 +22,7 @@ import (
 // problems returns what `cluster status` says about damage.
 func problems(t *testing.T, n *node.Node) string {
 	t.Helper()
-	return strings.Join(slices.DeleteFunc(Problems(t, n), func(p string) bool { return !strings.Contains(p, "damaged") }), "\n")
+	return strings.Join(slices.DeleteFunc(Problems(t, n), func(p string) bool { return !strings.Contains(p, "corrupt") }), "\n")
 }
 
 // Each node finds the damage of its disk by itself, and fetches the records again. What is damaged everywhere is reported by its offsets.
@@ -66,7 +66,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 			return n.Manager.NoteDamage() == "damaged on disk and not served, the rest is: orders/0: offsets 7 to 7"
 		})
 	}
-	const lost = "Offsets 7 to 7 of stream orders, partition 0, are damaged on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. " +
+	const lost = "Offsets 7 to 7 of stream orders, partition 0, are corrupt on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. " +
 		"A backup may have the records. When the applications have dealt with the loss: `tidewire partition dismiss orders 0`. Check the disk."
 	Eventually(t, "the status says what is lost", func() bool { return problems(t, nodes[2]) == lost })
 	if got := Expect(t, nodes[1], Figures{"tidewire_repaired_ranges_total": 2}); got["tidewire_damaged_ranges_total{by=check}"] < 3 {

@@ -142,7 +142,7 @@ func TestTieringPassesADismissedLoss(t *testing.T) {
 	w.publishNamed(acked, "first", "doomed", "third")
 	w.loseEverywhere("doomed")
 	w.publishMore(w.connect(), "a", 300, acked)
-	w.awaitFinding("object store", "tidewire partition dismiss a 0")
+	w.awaitFinding("object storage", "tidewire partition dismiss a 0")
 	w.checkLost(acked, "doomed")
 	w.ok(w.dismissLosses("a"), "dismiss")
 	time.Sleep(2 * time.Minute)

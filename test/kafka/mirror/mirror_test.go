@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -208,7 +209,9 @@ func TestSourceIsLost(t *testing.T) {
 	follower := m.mirror()
 	m.soon("the mirror is up to date", func() bool { return strings.Contains(follower.output(), "up to date") })
 	m.kafka.Close()
-	m.soon("the mirror says why it is behind", func() bool { return strings.Contains(follower.output(), "behind; trying again: source: ") })
+	m.soon("the mirror says why it is behind", func() bool {
+		return regexp.MustCompile(`; lag .*; trying again: source: `).MatchString(follower.output())
+	})
 	m.ends(m.promote(), 0, "it is not known how many records are missing")
 	m.ends(follower, 0, "was promoted")
 }

@@ -39,7 +39,7 @@ func TestPasswords(t *testing.T) {
 	}
 	run(2, "--kafka-sasl must be plain, scram-sha-256 or scram-sha-512")
 	m.from = "plain:hush%@" + address
-	run(2, "is no kafka:// or kafka+tls:// URL")
+	run(2, "is not a kafka:// or kafka+tls:// URL")
 	m.from = address
 	run(2, "set KAFKA_USER and KAFKA_PASSWORD", "--kafka-sasl", "plain")
 	m.env = append(slices.Clip(env), "KAFKA_SASL=SCRAM-SHA-512", "KAFKA_USER=scram-sha-512", "KAFKA_PASSWORD="+password)

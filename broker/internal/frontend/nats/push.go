@@ -57,7 +57,7 @@ func (k *consumer) halts() bool {
 	if k.push.halted = ""; k.push.rights != nil {
 		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
 			if k.push.halted = err.Error(); was == "" {
-				k.log.Warn("a push consumer delivers nothing, because the client that made it has lost a right", zap.Error(err))
+				k.log.Warn("a push consumer delivers nothing, because the client that created it has lost a permission", zap.Error(err))
 			}
 		}
 	}

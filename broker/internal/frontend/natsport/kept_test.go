@@ -267,7 +267,7 @@ func TestNATSPushHasMakersRights(t *testing.T) {
 			t.Errorf("the consumer is %+v", info)
 		}
 		Eventually(t, "why tells of it", func() bool {
-			return strings.Contains(Examined(t, n).Why(diagnose.Target{}).Proto().String(), "has lost a right")
+			return strings.Contains(Examined(t, n).Why(diagnose.Target{}).Proto().String(), "has lost a permission")
 		})
 	}
 	gets := func(w worker, want string) {

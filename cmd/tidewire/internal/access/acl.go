@@ -16,36 +16,36 @@ import (
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
-const aclLong = `Rules say who may do what. What no rule allows is denied. A rule that denies goes before all
-rules that allow. Every client that the node knows may see the state of the nodes and their
-metrics, which name streams.
+const aclLong = `ACLs give clients their permissions. Anything that no ACL allows is denied, and a deny overrides
+every allow. Every client that the node knows may see the state of the nodes and their metrics,
+which name streams.
 
 WHO is the name in a client's certificate or token, a role, or '*' for every client.
 
-RIGHTS are one or more of these, separated by commas:
+PERMISSIONS are one or more of these, separated by commas:
   publish  publish records
   read     read records
   create   create, change and delete streams
-  admin    everything, also in a rule that denies; on '>' also nodes, settings, rules and tokens
+  admin    everything, also in a deny; on '>' also nodes, settings, ACLs and tokens
 
 SUBJECT is a subject or a filter, such as 'orders.eu.>'. 'orders.**' stands for both orders
 and 'orders.>', which is what a stream named orders captures by default. Put SUBJECT in
 quotes, because * and > mean something to the shell.
 
-A change holds on all nodes within seconds, also for clients that are connected. A change
-after which you could not change the rules any more is refused.`
+A change takes effect on all nodes within seconds, also for clients that are connected. The
+cluster refuses a change that would take away your own permission to change ACLs.`
 
 const aclExample = `  tidewire acl allow billing read 'orders.eu.>'
   tidewire acl allow shop publish,read 'orders.>'
   tidewire acl allow sales admin 'orders.**'      # orders and all below it
   tidewire acl deny '*' read 'orders.secret.>'
-  tidewire acl member alice ops                   # alice has all rules of the role ops
+  tidewire acl member alice ops                   # alice has all ACLs of the role ops
   tidewire acl test billing read orders.eu.7 && echo yes
   tidewire acl explain billing read orders.us.7`
 
 // ACLCommand returns `tidewire acl`.
 func ACLCommand(a *cli.App) *cobra.Command {
-	c := &cobra.Command{Use: "acl", Short: "Say who may do what", Long: aclLong, Example: aclExample}
+	c := &cobra.Command{Use: "acl", Short: "Manage ACLs: the permissions of clients and roles", Long: aclLong, Example: aclExample}
 	c.AddCommand(aclAddCommand(a, auth.Allow), aclAddCommand(a, auth.Deny), aclMemberCommand(a), aclLsCommand(a), aclRmCommand(a),
 		aclTestCommand(a), aclExplainCommand(a))
 	return c
@@ -53,9 +53,9 @@ func ACLCommand(a *cli.App) *cobra.Command {
 
 // ruleJSON is a rule as --json prints it.
 type ruleJSON struct {
-	ID      uint64   `json:"id" doc:"number of the rule; it is never reused"`
+	ID      uint64   `json:"id" doc:"number of the ACL; it is never reused"`
 	Effect  string   `json:"effect" doc:"allow, deny or member"`
-	Who     string   `json:"who" doc:"client or role that the rule concerns; * for every client"`
+	Who     string   `json:"who" doc:"client or role to which the ACL applies; * for every client"`
 	Rights  []string `json:"rights,omitempty" doc:"publish, read, create or admin; missing for a member"`
 	Subject string   `json:"subject,omitempty" doc:"filter for the subjects; missing for a member"`
 	Role    string   `json:"role,omitempty" doc:"role that a member has"`
@@ -68,15 +68,15 @@ func toRuleJSON(r *adminv1.Rule) ruleJSON {
 // String returns the rule in words.
 func (r ruleJSON) String() string {
 	if r.Role != "" {
-		return fmt.Sprintf("rule %d: %s has the role %s", r.ID, r.Who, r.Role)
+		return fmt.Sprintf("ACL %d: %s has the role %s", r.ID, r.Who, r.Role)
 	}
-	return fmt.Sprintf("rule %d: %s %s %s %s", r.ID, r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
+	return fmt.Sprintf("ACL %d: %s %s %s %s", r.ID, r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
 }
 
 // noteOpen tells the user that the node does not decide by the rules.
 func noteOpen(a *cli.App, enforced bool) {
 	if !enforced {
-		fmt.Fprintln(a.Err, "note: this node has no certificates, so it allows everything and does not use the rules yet")
+		fmt.Fprintln(a.Err, "note: this node has no certificates, so it allows everything and does not use the ACLs yet")
 	}
 }
 
@@ -99,9 +99,9 @@ func aclAddCommand(a *cli.App, effect auth.Effect) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:     string(effect) + " WHO RIGHTS SUBJECT",
-		Short:   "Allow a client or a role something",
-		Long:    "Allow a client or a role something. tidewire acl --help explains WHO, RIGHTS and SUBJECT.",
+		Use:     string(effect) + " WHO PERMISSIONS SUBJECT",
+		Short:   "Grant permissions to a client or a role",
+		Long:    "Grant permissions to a client or a role. tidewire acl --help explains WHO, PERMISSIONS and SUBJECT.",
 		Example: "  tidewire acl allow billing read 'orders.eu.>'\n  tidewire acl allow ops admin '>'",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -113,9 +113,9 @@ func aclAddCommand(a *cli.App, effect auth.Effect) *cobra.Command {
 		},
 	}
 	if effect == auth.Deny {
-		c.Short = "Deny a client or a role something"
-		c.Long = `Deny a client or a role something, also if other rules allow it. tidewire acl --help explains
-WHO, RIGHTS and SUBJECT. What no rule allows is denied anyway.`
+		c.Short = "Deny permissions to a client or a role"
+		c.Long = `Deny permissions to a client or a role, even if other ACLs allow them. tidewire acl --help explains
+WHO, PERMISSIONS and SUBJECT. Anything that no ACL allows is denied anyway.`
 		c.Example = "  tidewire acl deny '*' read 'orders.secret.>'"
 	}
 	cn = a.Connection(c)
@@ -130,7 +130,7 @@ func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r au
 		request.Rule.Rights = append(request.Rule.Rights, string(right))
 	}
 	var added *adminv1.AddRuleResponse
-	err := cn.Access(c.Context(), "the rule was not added", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+	err := cn.Access(c.Context(), "the ACL was not added", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
 		added, err = s.AddRule(ctx, request)
 		return err
 	})
@@ -148,8 +148,8 @@ func aclMemberCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "member WHO ROLE",
 		Short: "Give a client a role",
-		Long: `Give a client a role. The client then has all rules of the role, in addition to its own. A role
-is a name like that of a client, and exists as soon as a rule names it. A role can be a
+		Long: `Give a client a role. The client then has all ACLs of the role, in addition to its own. A role
+is a name like that of a client, and exists as soon as an ACL names it. A role can be a
 member of another role, to any depth.`,
 		Example: "  tidewire acl allow ops read '>'\n  tidewire acl member alice ops",
 		Args:    cobra.ExactArgs(2),
@@ -178,8 +178,8 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "ls [WHO]",
 		Aliases: []string{"list"},
-		Short:   "List the rules",
-		Long:    "List the rules, or only those that concern WHO: its own, those of its roles, and those for every client.",
+		Short:   "List the ACLs",
+		Long:    "List the ACLs, or only those that apply to WHO: its own, those of its roles, and those for every client.",
 		Example: "  tidewire acl ls\n  tidewire acl ls billing",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -188,7 +188,7 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 			}
 			request := &adminv1.ListRulesRequest{Who: strings.Join(args, "")}
 			var got *adminv1.ListRulesResponse
-			err := cn.Access(c.Context(), "cannot list the rules", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+			err := cn.Access(c.Context(), "cannot list the ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
 				got, err = s.ListRules(ctx, request)
 				return err
 			})
@@ -197,14 +197,14 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 			}
 			noteOpen(a, got.Enforced)
 			out := []ruleJSON{}
-			rows := [][]string{{"ID", "EFFECT", "WHO", "RIGHTS", "SUBJECT OR ROLE"}}
+			rows := [][]string{{"ID", "EFFECT", "WHO", "PERMISSIONS", "SUBJECT OR ROLE"}}
 			for _, r := range got.Rules {
 				out = append(out, toRuleJSON(r))
 				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who, prose.OrDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
 			}
 			return v.Print(out, func() {
 				if len(out) == 0 {
-					fmt.Fprintf(a.Err, "no rule concerns %s, so it may only see the state of the nodes\n", request.Who)
+					fmt.Fprintf(a.Err, "no ACL applies to %s, so it may only see the state of the nodes\n", request.Who)
 					return
 				}
 				a.Headed(rows)
@@ -228,17 +228,17 @@ func aclRmCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "rm ID",
 		Aliases: []string{"delete"},
-		Short:   "Remove a rule",
-		Long:    "Remove the rule with the number ID. tidewire acl ls shows the numbers.",
+		Short:   "Remove an ACL",
+		Long:    "Remove the ACL with the number ID. tidewire acl ls shows the numbers.",
 		Example: "  tidewire acl ls\n  tidewire acl rm 7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil {
-				return cli.Usage(c, fmt.Errorf("%q is not the number of a rule: see tidewire acl ls", creds.HideTokens(args[0])))
+				return cli.Usage(c, fmt.Errorf("%q is not the number of an ACL: see tidewire acl ls", creds.HideTokens(args[0])))
 			}
 			var got *adminv1.RemoveRuleResponse
-			err = cn.Access(c.Context(), fmt.Sprintf("rule %d was not removed", id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+			err = cn.Access(c.Context(), fmt.Sprintf("ACL %d was not removed", id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
 				got, err = s.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: id})
 				return err
 			})
@@ -246,7 +246,7 @@ func aclRmCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if got.Rule == nil {
-				return v.Print(ruleJSON{ID: id}, func() { fmt.Fprintf(a.Out, "rule %d was removed before\n", id) })
+				return v.Print(ruleJSON{ID: id}, func() { fmt.Fprintf(a.Out, "ACL %d was already removed\n", id) })
 			}
 			out := toRuleJSON(got.Rule)
 			return v.Print(out, func() { fmt.Fprintln(a.Out, "removed", out) })

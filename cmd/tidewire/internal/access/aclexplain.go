@@ -17,9 +17,9 @@ import (
 
 // decisionJSON is the answer of acl test and acl explain, as --json prints it.
 type decisionJSON struct {
-	Allowed  bool      `json:"allowed" doc:"the rules allow it"`
-	Rule     *ruleJSON `json:"rule,omitempty" doc:"rule that decides; missing if no rule allows it"`
-	Enforced bool      `json:"enforced" doc:"the node decides by the rules; without certificates it allows everything"`
+	Allowed  bool      `json:"allowed" doc:"the ACLs allow it"`
+	Rule     *ruleJSON `json:"rule,omitempty" doc:"ACL that decides; missing if no ACL allows it"`
+	Enforced bool      `json:"enforced" doc:"the node enforces the ACLs; without certificates it allows everything"`
 }
 
 // decide asks the node about WHO RIGHT SUBJECT.
@@ -29,9 +29,9 @@ func decide(cn *cli.Connection, c *cobra.Command, args []string) (out decisionJS
 		return out, err
 	}
 	if len(r.Rights) > 1 {
-		return out, cli.Usage(c, errors.New("ask about one right at a time"))
+		return out, cli.Usage(c, errors.New("ask about one permission at a time"))
 	}
-	err = cn.Access(c.Context(), "the node did not say what the rules allow", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+	err = cn.Access(c.Context(), "the node did not say what the ACLs allow", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.Explain(ctx, &adminv1.ExplainRequest{Who: r.Who, Right: string(r.Rights[0]), Subject: r.Subject})
 		if err != nil {
 			return err
@@ -53,11 +53,11 @@ func aclTestCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:   "test WHO RIGHT SUBJECT",
-		Short: "Test whether the rules allow something, for scripts",
-		Long: `Test whether the rules allow something. A filter asks about all subjects that it matches.
+		Use:   "test WHO PERMISSION SUBJECT",
+		Short: "Test whether the ACLs allow something, for scripts",
+		Long: `Test whether the ACLs allow something. A filter asks about all subjects that it matches.
 
-The exit code is 0 if the rules allow it, 1 if they do not, and 2 if there is no answer.`,
+The exit code is 0 if the ACLs allow it, 1 if they do not, and 2 if there is no answer.`,
 		Example: "  tidewire acl test billing publish orders.eu.7 || echo 'billing may only read'",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -92,9 +92,9 @@ func aclExplainCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:     "explain WHO RIGHT SUBJECT",
-		Short:   "Show the rule that allows or denies something",
-		Long:    "Show the rule that allows or denies something. A filter asks about all subjects that it matches.",
+		Use:     "explain WHO PERMISSION SUBJECT",
+		Short:   "Show the ACL that allows or denies something",
+		Long:    "Show the ACL that allows or denies something. A filter asks about all subjects that it matches.",
 		Example: "  tidewire acl explain billing publish orders.eu.7\n  tidewire acl explain billing read 'orders.>'",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -118,7 +118,7 @@ func (d *decisionJSON) why(who, right, subject string) string {
 		if isFilter(subject) {
 			all = " for all of " + subject
 		}
-		return fmt.Sprintf("denied: no rule gives %s the right %s%s\nto allow it: tidewire acl allow %s %s %s\n",
+		return fmt.Sprintf("denied: no ACL gives %s the permission %s%s\nto allow it: tidewire acl allow %s %s %s\n",
 			who, right, all, prose.QuoteArg(who), right, prose.QuoteArg(subject))
 	}
 	role := ""

@@ -35,7 +35,7 @@ A node that finds ca.key in its directory makes its own certificate.`
 const certExample = `  tidewire cert init
   tidewire server --data data --certs certs              # the first node
   tidewire cert node b --host b.example.org              # for a node on another machine
-  tidewire cert client billing                           # for a program
+  tidewire cert client billing                           # for an application
   tidewire stream ls --certs certs/clients/billing
   tidewire cert ls`
 
@@ -134,7 +134,7 @@ func (v *certs) nodeCommand() *cobra.Command {
 		Long: `Make a directory with all that a node on another machine needs: its certificate and key, the CA,
 and the secret of the cluster. Copy it to the machine, and start the node with --certs.
 
-Tidewire's own clients accept a node of the cluster at any address. Browsers and other programs
+Tidewire's own clients accept a node of the cluster at any address. Browsers and other clients
 accept it only at the hosts in its certificate: NAME, localhost, and those of --host.`,
 		Example: "  tidewire cert node b --host b.example.org --host 10.0.0.2\n  scp -r certs/nodes/b b.example.org:/etc/tidewire/certs",
 		Args:    cobra.ExactArgs(1),
@@ -165,7 +165,7 @@ func (v *certs) clientCommand() *cobra.Command {
 		Long: `Make a directory with all that a client needs: its certificate and key, and the CA. Copy it to
 the client's machine. Commands take it with --certs or TIDEWIRE_CERTS.
 
-A new client needs a rule for everything but the state of the nodes and their metrics (tidewire
+A new client needs an ACL for everything but the state of the nodes and their metrics (tidewire
 acl allow). tidewire cert revoke makes a certificate invalid.`,
 		Example: "  tidewire cert client billing\n  tidewire acl allow billing read 'orders.>'\n  tidewire sub 'orders.>' --certs certs/clients/billing",
 		Args:    cobra.ExactArgs(1),
@@ -206,7 +206,7 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	if h.Role == creds.Node {
 		fmt.Fprintln(v.app.Err, "copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs COPY --join HOST")
 	} else {
-		fmt.Fprintf(v.app.Err, "give the client a right, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, prose.QuoteArg(dir))
+		fmt.Fprintf(v.app.Err, "give the client a permission, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, prose.QuoteArg(dir))
 	}
 	return nil
 }

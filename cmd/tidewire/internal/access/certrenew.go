@@ -43,7 +43,7 @@ Nodes that have ca.key, and nodes that joined with a token, renew their certific
 		},
 		ValidArgsFunction: v.names,
 	}
-	c.Flags().BoolVar(&all, "all", false, "renew all certificates, also those that are valid for long")
+	c.Flags().BoolVar(&all, "all", false, "renew all certificates, even those that are far from expiry")
 	hostFlag(c, &hosts, "`HOST` to add to the certificate of a node; repeatable")
 	return c
 }

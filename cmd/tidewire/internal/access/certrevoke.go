@@ -57,13 +57,13 @@ func certRevokeCommand(a *cli.App) *cobra.Command {
 that use it end within seconds. This cannot be undone.
 
 The cluster revokes the key of the certificate, so renewed certificates with that key are
-invalid too. The name and its rules stay: a certificate with a new key works at once.
+invalid too. The name and its ACLs stay: a certificate with a new key works at once.
 
 NAME is a client or node whose certificate is in the directory of --certs. FILE is a certificate.
 KEY is the id of a key, as tidewire cert ls -o json shows it.
 
-The cluster refuses to revoke the certificate with which you call it, so an administrator is
-always left. It revokes the certificate of one of its nodes only with --force. tidewire cluster
+The cluster refuses to revoke the certificate with which you call it, so an administrator always
+remains. It revokes the certificate of one of its nodes only with --force. tidewire cluster
 remove revokes the certificate of the node that leaves.`,
 		Example: "  tidewire cert revoke billing\n  tidewire cert revoke stolen/client.crt\n  tidewire cert revoke --node 3 --force\n  tidewire cert revoked",
 		Args:    cobra.MaximumNArgs(1),
@@ -100,7 +100,7 @@ remove revokes the certificate of the node that leaves.`,
 	}
 	cn = a.Connection(c)
 	c.Flags().Uint64Var(&request.Node, "node", 0, "revoke the certificate that the `NODE` with this number has")
-	c.Flags().BoolVar(&request.Force, "force", false, "revoke the certificate of a node of the cluster, which ends that node")
+	c.Flags().BoolVar(&request.Force, "force", false, "revoke the certificate of a node of the cluster, which stops that node")
 	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault) // files
 	cn.CompleteNodes(c, "node")
 	v = a.View(c, revocationJSON{})

@@ -18,12 +18,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const clientLong = `A client is one connection of a program to one node: with Tidewire's own protocol (native), with
-that of NATS (nats) or Kafka (kafka), to LogService (grpc), or to the HTTP API (http). A program
-that talks to several nodes is a client of each.
+const clientLong = `A client is one connection from an application to one node: over the native protocol, NATS,
+Kafka, gRPC (LogService) or HTTP. An application that talks to several nodes is a client of each.
 Callers of the admin API, the console and other nodes are not listed.
 
-Any node answers for the whole cluster.`
+Any node answers for the entire cluster.`
 
 // ClientCommand returns `tidewire client`.
 func ClientCommand(a *cli.App) *cobra.Command {
@@ -49,7 +48,8 @@ func clients(ctx context.Context, cn *cli.Connection, what string, f func(contex
 type clientJSON struct {
 	ID          string            `json:"id" doc:"id of the connection; the next connection gets another one"`
 	Node        uint64            `json:"node" doc:"node to which the client is connected"`
-	Door        string            `json:"door" doc:"protocol: native, nats, kafka, grpc or http"`
+	Protocol    string            `json:"protocol" doc:"native, nats, kafka, grpc or http"`
+	Door        string            `json:"door" doc:"same as protocol"`
 	Address     string            `json:"address" doc:"address from which the connection comes"`
 	User        string            `json:"user,omitempty" doc:"name in the client's certificate or token; missing in a node without certificates"`
 	Method      string            `json:"method" doc:"how the client has proved who it is: none, certificate or token"`
@@ -104,7 +104,7 @@ func toClientJSON(c *adminv1.Client) clientJSON {
 	traffic := func(t *adminv1.ClientTraffic) clientTrafficJSON {
 		return clientTrafficJSON{t.GetRecords(), t.GetBytes(), t.GetRecordRate(), t.GetByteRate()}
 	}
-	return clientJSON{c.Id, c.Node, c.Door, c.Address, c.User, c.Method, c.TokenId, c.Name, *prose.TimeOf(c.ConnectTime.AsTime()),
+	return clientJSON{c.Id, c.Node, c.Door, c.Door, c.Address, c.User, c.Method, c.TokenId, c.Name, *prose.TimeOf(c.ConnectTime.AsTime()),
 		c.Idle.AsDuration().Round(time.Millisecond).Seconds(), traffic(c.Published), traffic(c.Read)}
 }
 
@@ -189,7 +189,7 @@ func showClient(a *cli.App, c *shownClientJSON) {
 	if c.User != "" {
 		user = strings.TrimSpace(fmt.Sprintf("%s, by %s %s", c.User, c.Method, c.TokenID))
 	}
-	rows := [][]string{{"client", c.ID}, {"node", fmt.Sprint(c.Node)}, {"door", c.Door}, {"address", c.Address}, {"user", user}, {"name", prose.OrDash(c.Name)},
+	rows := [][]string{{"client", c.ID}, {"node", fmt.Sprint(c.Node)}, {"protocol", c.Door}, {"address", c.Address}, {"user", user}, {"name", prose.OrDash(c.Name)},
 		{"connected", c.Connected.Format(time.RFC3339)}, {"idle", c.idle()}, {"published", c.Published.String()}, {"read", c.Read.String()}}
 	label := "has used"
 	for _, u := range c.Uses {
@@ -213,12 +213,12 @@ func clientDisconnectCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "disconnect [ID...]",
-		Short: "End the connections of clients",
-		Long: `End the connections with these ids, or all connections of a user. It needs the right admin on all
-subjects, and the audit log notes it.
+		Short: "Close the connections of clients",
+		Long: `Close the connections with these ids, or all connections of a user. It needs the admin permission
+on all subjects, and the audit log records it.
 
-Most clients connect again at once by themselves, and get a new id. To keep a client out, revoke
-its token (tidewire token revoke), or deny it its rights (tidewire acl deny).
+Most clients reconnect at once, and get a new id. To keep a client out, revoke
+its token (tidewire token revoke), or deny it its permissions (tidewire acl deny).
 
 The exit code is 1 if a client that you have named is not connected, or if a node that may have
 one of the clients cannot be asked. The other clients are still disconnected.`,

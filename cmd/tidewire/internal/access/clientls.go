@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -57,6 +58,9 @@ If a node cannot be asked, the command names it on standard error, and lists the
   tidewire client ls --user billing --node 2 -o wide`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("protocol") && c.Flags().Changed("door") {
+				return cli.Usage(c, errors.New("--protocol and --door are the same flag: give one of them"))
+			}
 			var out clientsJSON
 			err := clients(c.Context(), cn, "cannot list the clients", func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
 				out, err = listClients(ctx, s, request)
@@ -86,7 +90,9 @@ If a node cannot be asked, the command names it on standard error, and lists the
 	f.Uint64Var(&request.Node, "node", 0, "only the clients of the node with this `NUMBER`")
 	f.StringVar(&request.User, "user", "", "only the clients with this `NAME` in their certificate or token")
 	f.StringVar(&request.Stream, "stream", "", "only the clients that have used the stream with this `NAME`, or one of its subjects")
-	cli.Choose(c, f, &request.Door, "door", "", []string{"native", "nats", "kafka", "grpc", "http"}, "only the clients of this `DOOR`: native, nats, kafka, grpc, http")
+	protocols := []string{"native", "nats", "kafka", "grpc", "http"}
+	cli.Choose(c, f, &request.Door, "protocol", "", protocols, "only the clients of this `PROTOCOL`: "+strings.Join(protocols, ", "))
+	cli.Choose(c, f, &request.Door, "door", "", protocols, "same as --protocol `PROTOCOL`")
 	orders := slices.Sorted(maps.Keys(clientOrders))
 	cli.Choose(c, f, &order, "sort", "", orders, "`ORDER`: "+strings.Join(orders, ", "))
 	cn.CompleteStreams(c)
@@ -115,7 +121,7 @@ func clientRows(clients []clientJSON, wide, bytes bool, now time.Time) [][]strin
 	if bytes {
 		rate = clientTrafficJSON.byteRate
 	}
-	rows := [][]string{{"ID", "DOOR", "WHO", "NAME", "PUBLISHES", "READS", "IDLE"}}
+	rows := [][]string{{"ID", "PROTOCOL", "WHO", "NAME", "PUBLISHES", "READS", "IDLE"}}
 	if wide {
 		rows[0] = append(rows[0], "AGE", "ADDRESS", "METHOD", "PUBLISHED", "READ")
 	}

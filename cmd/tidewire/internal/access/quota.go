@@ -19,10 +19,10 @@ import (
 const quotaLong = `A quota limits what a client may use, or all members of a role together. A client is held to
 its own quota and to those of all its roles. Without a quota, it has no limits.
 
-A client that reaches a rate is slowed down. A client that reaches another limit gets an error
+A client that reaches a rate is throttled. A client that reaches another limit gets an error
 that names the quota.
 
-WHO is the name in a client's certificate or token, or a role. A change holds on all nodes
+WHO is the name in a client's certificate or token, or a role. A change takes effect on all nodes
 within seconds, also for clients that are connected.`
 
 // QuotaCommand returns `tidewire quota`.
@@ -43,7 +43,7 @@ type quotaLimitJSON struct {
 	Name    string  `json:"name" doc:"publish_bytes, publish_records, read_bytes, read_records, connections, subscriptions, streams, consumers or stored_bytes"`
 	Limit   uint64  `json:"limit" doc:"the limit; the first four count for each second"`
 	Used    *uint64 `json:"used,omitempty" doc:"how much is in use; only quota ls tells it"`
-	Reached bool    `json:"reached,omitempty" doc:"the limit has slowed down or refused a client in the last minute; only quota ls tells it"`
+	Reached bool    `json:"reached,omitempty" doc:"the limit has throttled or refused a client in the last minute; only quota ls tells it"`
 
 	kind auth.Limit
 }
@@ -102,10 +102,10 @@ func (f *limitFlag) Set(s string) (err error) {
 }
 
 var limitUsage = [len(auth.Amounts{})]string{
-	auth.PublishBytes:   "publish at most this many `BYTES` a second in the whole cluster, such as 1MiB",
-	auth.PublishRecords: "publish at most `N` records a second in the whole cluster",
-	auth.ReadBytes:      "read at most this many `BYTES` a second in the whole cluster",
-	auth.ReadRecords:    "read at most `N` records a second in the whole cluster",
+	auth.PublishBytes:   "publish at most this many `BYTES` per second across the cluster, such as 1MiB",
+	auth.PublishRecords: "publish at most `N` records per second across the cluster",
+	auth.ReadBytes:      "read at most this many `BYTES` per second across the cluster",
+	auth.ReadRecords:    "read at most `N` records per second across the cluster",
 	auth.Connections:    "have at most `N` connections to each node",
 	auth.Subscriptions:  "have at most `N` subscriptions at each node",
 	auth.Streams:        "have at most `N` streams",
@@ -182,10 +182,10 @@ func quotaLsCommand(a *cli.App) *cobra.Command {
 		Use:     "ls [WHO]",
 		Aliases: []string{"list"},
 		Short:   "List the quotas, and how much of them is in use",
-		Long: `List the quotas, or only those that hold for WHO: its own and those of its roles. A client that
-may not see the rules gets only the quotas that hold for itself.
+		Long: `List the quotas, or only those that apply to WHO: its own and those of its roles. A client that
+may not see the ACLs gets only the quotas that apply to itself.
 
-REACHED says that the limit has slowed down or refused a client in the last minute.`,
+REACHED says that the limit has throttled or refused a client in the last minute.`,
 		Example: "  tidewire quota ls\n  tidewire quota ls shop",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -242,7 +242,7 @@ func quotaRmCommand(a *cli.App) *cobra.Command {
 		Use:     "rm WHO",
 		Aliases: []string{"delete"},
 		Short:   "Remove the quota of a client or a role",
-		Long:    "Remove the quota of a client or a role, with all its limits. The quotas of its roles still hold for it.",
+		Long:    "Remove the quota of a client or a role, with all its limits. The quotas of its roles still apply to it.",
 		Example: "  tidewire quota rm shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

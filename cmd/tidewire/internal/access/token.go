@@ -77,7 +77,7 @@ func tokenCreateCommand(a *cli.App) *cobra.Command {
 it. It cannot be shown again. If you write it to a file, as in the examples, the command lets
 only you read that file.
 
-A new client needs a rule for everything but the state of the nodes and their metrics: see
+A new client needs an ACL for everything but the state of the nodes and their metrics: see
 tidewire acl --help.`,
 		Example: `  tidewire token create billing > billing.token
   tidewire token create billing --expires 90d

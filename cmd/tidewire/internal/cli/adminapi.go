@@ -128,7 +128,7 @@ func ifServing(f func(context.Context, *grpc.ClientConn) error) func(context.Con
 	return func(ctx context.Context, conn *grpc.ClientConn) error {
 		said, _ := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest)) // after an error, f fails as well
 		if said.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING {
-			return status.Error(codes.Unavailable, "the node stops, or is cut off from the other nodes")
+			return status.Error(codes.Unavailable, "the node is stopping, or is partitioned from the other nodes")
 		}
 		return f(ctx, conn)
 	}

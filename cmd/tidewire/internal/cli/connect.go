@@ -146,8 +146,8 @@ func (cn *Connection) learn(cluster string) {
 	case e.Cluster == "":
 		cn.App.rememberCluster(e, cn.Cluster)
 	default:
-		fmt.Fprintf(cn.App.Err, "context %s leads to cluster %s, and protects %s, where it led first; "+
-			"if that cluster is no more, remove the context and add it again\n", e.Name, cn.Cluster, e.Cluster)
+		fmt.Fprintf(cn.App.Err, "context %s points to cluster %s, and protects %s, to which it first pointed; "+
+			"if that cluster no longer exists, remove the context and add it again\n", e.Name, cn.Cluster, e.Cluster)
 	}
 }
 
@@ -210,10 +210,10 @@ func checkServers(addresses string) error {
 			continue
 		}
 		if scheme, _, ok := strings.Cut(address, "://"); ok {
-			return fmt.Errorf("%s is no address of a node: leave out %s://", address, scheme)
+			return fmt.Errorf("%s is not a node address: leave out %s://", address, scheme)
 		}
 		if err := checkAddress(address); err != nil {
-			return fmt.Errorf("%s is no address of a node: %w", address, err)
+			return fmt.Errorf("%s is not a node address: %w", address, err)
 		}
 	}
 	return nil
@@ -317,7 +317,7 @@ func (cn *Connection) notConnected(err error) error {
 	case otherProtocol(err):
 		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
 		if cn.Proof == nil && speaksTLS(address, patience) {
-			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("what answers there wants TLS"), adviseProof()
+			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("the server there requires TLS"), adviseProof()
 		} else if cn.Proof.Health(context.Background(), address, patience).Err == nil {
 			p.Err, p.Todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
 		}
@@ -353,7 +353,7 @@ func (p *Proof) httpOf(address string, patience time.Duration) string {
 var errAdminPort = errors.New("that is a node's port for its admin API, metrics and health")
 
 // errNotANode is what an address unwraps to at which something else answers.
-var errNotANode = errors.New("what answers there is not a Tidewire node")
+var errNotANode = errors.New("the server there is not a Tidewire node")
 
 func notANode(said string) error {
 	if said == "" {

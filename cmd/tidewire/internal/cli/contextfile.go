@@ -84,7 +84,7 @@ func (a *App) Contexts() (*Contexts, error) {
 		}
 	}
 	return nil, &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " cannot be read", Err: err,
-		Todo: "mend the file by hand, or move it away and add the contexts anew: no command changes it as it is; --server ADDRESS does without"}
+		Todo: "fix the file by hand, or move it away and add the contexts again: no command changes an invalid file; --server ADDRESS works without it"}
 }
 
 // ReadText reads a file that may have been edited by hand: also with a byte-order mark, or in UTF-16.
@@ -104,14 +104,14 @@ func parseContexts(b []byte) (*Contexts, error) {
 		case len(bytes.TrimSpace(b)) == 0:
 			what = "it is empty"
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			what = "it ends in the middle"
+			what = "it is truncated"
 		case ok:
 			what = fmt.Sprintf("line %d: %v", 1+bytes.Count(b[:min(int(e.Offset), len(b))], []byte("\n")), e)
 		}
-		return nil, fmt.Errorf("it is no JSON of contexts: %s", what)
+		return nil, fmt.Errorf("it is not a valid context file: %s", what)
 	}
 	if all.Version != contextsVersion {
-		return nil, fmt.Errorf("it is of version %d, this program knows %d", all.Version, contextsVersion)
+		return nil, fmt.Errorf("it has version %d, but this binary reads version %d", all.Version, contextsVersion)
 	}
 	seen := map[string]bool{}
 	for i := range all.Contexts {
@@ -120,7 +120,7 @@ func parseContexts(b []byte) (*Contexts, error) {
 			return nil, err
 		}
 		if seen[e.Name] {
-			return nil, fmt.Errorf("context %s stands in it twice", e.Name)
+			return nil, fmt.Errorf("context %s appears twice", e.Name)
 		}
 		seen[e.Name] = true
 	}
@@ -136,14 +136,14 @@ func StrictJSON(b []byte, v any) error {
 		return err
 	}
 	if dec.More() {
-		return errors.New("it goes on behind the JSON")
+		return errors.New("it has extra data after the JSON")
 	}
 	return nil
 }
 
 func (e *ContextEntry) Check() error {
 	if !contextName.MatchString(e.Name) {
-		return fmt.Errorf("%q can name no context: allowed are 1 to 64 of A-Z a-z 0-9 _ . -, the first no dot or dash", e.Name)
+		return fmt.Errorf("%q is not a valid context name: use 1 to 64 of A-Z a-z 0-9 _ . -, and do not begin with a dot or dash", e.Name)
 	}
 	if err := errors.Join(checkServers(e.Server), cluster.ValidZone(e.Zone)); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)

@@ -30,7 +30,7 @@ type CheckJSON struct {
 	Name   string `json:"name" doc:"name of the check"`
 	OK     bool   `json:"ok" doc:"the check passes"`
 	Reason string `json:"reason,omitempty" doc:"why the check fails"`
-	Note   string `json:"note,omitempty" doc:"a warning although the check passes: partitions without a leader, damaged records on disk, or a catalog older than the data"`
+	Note   string `json:"note,omitempty" doc:"a warning although the check passes: partitions without a leader, corrupt records on disk, or a catalog older than the data"`
 }
 
 // Problem is why the node is not ready; nil if it is.

@@ -40,7 +40,7 @@ func QuotaText(l auth.Limit, n uint64) string {
 	return text
 }
 
-var errSlowed = errors.New("the node slows this client down")
+var errSlowed = errors.New("the node throttles this client")
 
 // Slowed returns an error that names a rate that has slowed this client down in the last minute, or nil.
 func (cn *Connection) Slowed() (why error) {

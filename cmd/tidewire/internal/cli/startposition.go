@@ -92,7 +92,7 @@ func ParseFrom(s string, now time.Time) (Place, error) {
 			return Place{}, fmt.Errorf("--from %q names its time zone: write it as an offset, such as +01:00, or as Z for UTC", s)
 		}
 	}
-	return Place{}, fmt.Errorf("--from %q is not a position to start from: give first, last, next, an offset (4711), "+
+	return Place{}, fmt.Errorf("--from %q is not a starting point: give first, last, next, an offset (4711), "+
 		"a time (2026-01-02T15:04:05Z, 2026-01-02 15:04, yesterday, @1767366245) or how long ago (10m)", s)
 }
 

@@ -71,6 +71,6 @@ func Usage(c *cobra.Command, err error) error {
 	if p := new(problem.Error); errors.As(err, &p) {
 		return err
 	}
-	return &problem.Error{ID: explain.Usage, What: c.CommandPath() + " was not called right", Err: err, Code: problem.ExitUsage,
+	return &problem.Error{ID: explain.Usage, What: c.CommandPath() + ": invalid usage", Err: err, Code: problem.ExitUsage,
 		Todo: "see " + c.CommandPath() + " --help"}
 }

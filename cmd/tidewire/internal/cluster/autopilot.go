@@ -17,7 +17,7 @@ import (
 )
 
 const autopilotLong = `Show what the autopilot does, would do or cannot do, and its last actions. With a mode, set
-that for the whole cluster:
+that for the entire cluster:
 
   on       it acts
   advise   it only says what it would do; this is the default
@@ -43,7 +43,7 @@ type autopilotJSON struct {
 	Mode     string     `json:"mode" doc:"off, advise or on"`
 	Previous string     `json:"previous,omitempty" doc:"the mode before; only if the command has set one. Steps and actions are then empty"`
 	Unknown  string     `json:"unknown,omitempty" doc:"why the steps are not known"`
-	Steps    []stepJSON `json:"steps" doc:"what the autopilot does, would do, waits for or cannot do at present"`
+	Steps    []stepJSON `json:"steps" doc:"what the autopilot does, would do, waits for or cannot do now"`
 	Actions  []stepJSON `json:"actions" doc:"its last 100 actions, the newest first"`
 }
 
@@ -133,7 +133,7 @@ func showMode(a *cli.App, j *autopilotJSON) {
 	case j.Mode == "off":
 		fmt.Fprintln(a.Out, "moves that it has begun are cancelled")
 	case j.Previous == "on":
-		fmt.Fprintln(a.Out, "moves that it has begun go on; `tidewire autopilot off` cancels them")
+		fmt.Fprintln(a.Out, "moves that it has begun continue; `tidewire autopilot off` cancels them")
 	}
 }
 

@@ -26,7 +26,7 @@ func Command(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use: "cluster", Short: "Show the nodes of a cluster, and change which nodes do the work",
 		Long: `Show the nodes of a cluster and any problems, take nodes out of the cluster for a while or
-for good, and spread the work over new ones. The commands work with any node of the cluster.`,
+permanently, and spread the work over new ones. The commands work with any node of the cluster.`,
 		Example: "  tidewire cluster status\n  tidewire cluster can-stop 2 --wait     # before you restart node 2\n" +
 			"  tidewire cluster drain 2               # before you stop node 2 for maintenance\n" +
 			"  tidewire cluster replace 2 --with 4    # move everything from an old machine to a new one\n" +
@@ -95,7 +95,7 @@ replicas that are moving, and the problems and warnings that tidewire why finds.
 With --wait, the command asks again until all nodes work and have their records, and
 everything has moved. It fails if that takes longer. It does not wait for consumers, or for
 what is only slow. Before you stop a node, ask tidewire cluster can-stop.`,
-		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo all is well\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
+		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo healthy\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if wait < 0 {
 				return cli.Usage(c, errors.New("--wait must not be below 0"))
@@ -262,7 +262,7 @@ func clusterTransferCommand(a *cli.App) *cobra.Command {
 replica. That is the node given with --to, or else the one with the most records.
 Publishers follow the new leader automatically, and no record is lost.
 
-With --from and no stream, the node gives up the leadership of all its partitions. It can
+With --from and no stream, the node hands over the leadership of all its partitions. It can
 become a leader again at any time. Before maintenance, use tidewire cluster drain instead.`,
 		Example: `  tidewire cluster transfer orders             # each partition to another node
   tidewire cluster transfer orders 0 --to 3

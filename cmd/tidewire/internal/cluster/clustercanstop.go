@@ -19,17 +19,17 @@ import (
 )
 
 const canStopLong = `Say whether every partition, and the catalog of streams, would still take changes if a node
-stopped now. A replica does not count if its node is down, cut off, stopping or catching up,
-or if its disk is full or hangs. A node that is broken itself may stop, so that you can mend it.
+stopped now. A replica does not count if its node is down, partitioned, stopping or catching up,
+or if its disk is full or hangs. A node that is broken itself may stop, so that you can fix it.
 
-With --wait, the command asks again until the answer is yes, for at most DURATION or without
-end. It also waits while no node answers, but not if the only name in --server does not resolve.
-It changes and reserves nothing, so stop one node at a time.
+With --wait, the command asks again until the answer is yes, for at most DURATION or
+indefinitely. It also waits while no node answers, but not if the only name in --server does not
+resolve. It changes and reserves nothing, so stop one node at a time.
 
 A stream with one or two replicas stops with one of its nodes, and so does a cluster with one
 or two nodes. The answer is then no at once, unless you give --allow-few-replicas.
 
-NODE is the number or the address of a node. Of an address, the name of the host is enough.
+NODE is the number or the address of a node. The host name of an address is enough.
 The word self stands for the name of the host on which the command runs.
 
 Exit codes: 0 the node can stop, 1 it cannot or no node answers, 2 wrong usage.`
@@ -110,7 +110,7 @@ func canStopArguments(args []string, waitText string) (node string, wait time.Du
 		wait = 100 * 365 * 24 * time.Hour
 	default:
 		if wait, err = time.ParseDuration(waitText); err != nil || wait < 0 {
-			return "", 0, fmt.Errorf("--wait: %q is no duration such as 90s or 10m", waitText)
+			return "", 0, fmt.Errorf("--wait: %q is not a duration such as 90s or 10m", waitText)
 		}
 	}
 	return args[0], wait, nil

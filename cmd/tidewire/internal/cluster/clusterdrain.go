@@ -59,8 +59,8 @@ replicas, also after a restart. It keeps the replicas that it has.
 
 The command waits until the node leads nothing. Ctrl-C ends the command, but not the drain.
 
-NODE is the number or the address of a node, as tidewire cluster status shows them. Of an
-address, the name of the host is enough.`,
+NODE is the number or the address of a node, as tidewire cluster status shows them. The host name
+of an address is enough.`,
 		Example: "  tidewire cluster drain 2\n  tidewire cluster drain 2 && ssh b systemctl stop tidewire", Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := node(r.cn, c, args[0])

@@ -44,7 +44,7 @@ call the command again to see the progress, or with --cancel to stop.`,
 					case !cancel && len(now.Nodes) == 1:
 						return "the cluster has one node: there is nothing to spread"
 					case cancel:
-						return "moves that have begun are finished, and no others begin"
+						return "moves that have begun run to completion, and no others begin"
 					case w.Partitions == 0 && unequalShares(now) != "":
 						return "no replica has to move, but " + unequalShares(now)
 					case w.Partitions == 0 && unequalReplicas(now):
@@ -74,7 +74,7 @@ call the command again to see the progress, or with --cancel to stop.`,
 		},
 	}
 	r = newReshaping(a, c)
-	c.Flags().BoolVar(&cancel, "cancel", false, "stop: finish only the moves that have begun")
+	c.Flags().BoolVar(&cancel, "cancel", false, "stop: complete only the moves that have begun")
 	return c
 }
 

@@ -19,7 +19,7 @@ import (
 // recoveryJSON is the preview and the result of cluster recover.
 type recoveryJSON struct {
 	Cluster    string                   `json:"cluster" doc:"id of the cluster"`
-	Node       uint64                   `json:"node" doc:"number of the node from which the cluster goes on"`
+	Node       uint64                   `json:"node" doc:"number of the node from which the cluster continues"`
 	Recovered  bool                     `json:"recovered" doc:"the data directory was changed; false with --dry-run"`
 	Lost       []lostNodeJSON           `json:"lost_nodes" doc:"nodes whose data the cluster refuses from now on"`
 	Partitions []recoveredPartitionJSON `json:"partitions" doc:"all partitions that the node knows of"`
@@ -51,11 +51,11 @@ func clusterRecoverCommand(a *cli.App) *cobra.Command {
 	var dryRun, yes bool
 	var v *cli.View
 	c := &cobra.Command{
-		Use: "recover [DIR]", Short: "Go on from one node after the disks of most nodes are lost",
-		Long: `Let a cluster go on from the data directory of one node, after the disks of most nodes are
-lost for good. If the other nodes are only down, start them instead.
+		Use: "recover [DIR]", Short: "Recover a cluster from one node after most disks are lost",
+		Long: `Recover a cluster from the data directory of one node, after the disks of most nodes are
+lost permanently. If the other nodes are only down, start them instead.
 
-Stop all nodes and programs first, and copy the directory. The command shows what the node
+Stop all nodes and clients first, and copy the directory. The command shows what the node
 has of each partition, and asks before it changes anything. Records that only the lost nodes
 had are gone, and the partitions skip far ahead, so that no offset is used twice.
 
@@ -70,7 +70,7 @@ DIR is the data directory. --data names it too.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
 			case (len(args) == 1) == (data != ""):
-				return cli.Usage(c, errors.New("name the data directory of the node that is left, once"))
+				return cli.Usage(c, errors.New("name the data directory of the surviving node, once"))
 			case len(args) == 1:
 				data = args[0]
 			}
@@ -88,7 +88,7 @@ DIR is the data directory. --data names it too.`,
 					return errDryRun
 				case asks && !a.Typed:
 					return cli.Usage(c, errors.New("there is no terminal to ask on: give --yes to do it without a question"))
-				case asks && a.Ask("This cannot be undone. Type recover to go on: ") != "recover":
+				case asks && a.Ask("This cannot be undone. Type recover to continue: ") != "recover":
 					return &problem.Error{ID: explain.NotConfirmed, What: "nothing was changed: the answer was not recover"}
 				}
 				return nil
@@ -112,7 +112,7 @@ DIR is the data directory. --data names it too.`,
 			})
 		},
 	}
-	c.Flags().StringVar(&data, "data", "", "the data `DIR` of the node that is left")
+	c.Flags().StringVar(&data, "data", "", "the data `DIR` of the surviving node")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show what may be missing")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	v = a.View(c, recoveryJSON{})
@@ -145,7 +145,7 @@ func printRecovery(a *cli.App, r *recoveryJSON) {
 	for _, n := range r.Lost {
 		lost = append(lost, fmt.Sprintf("node %d (%s)", n.ID, n.Address))
 	}
-	fmt.Fprintf(a.Out, "Cluster %s goes on from node %d. It gives up %s.\n\n", r.Cluster, r.Node, strings.Join(lost, ", "))
+	fmt.Fprintf(a.Out, "Cluster %s continues from node %d. It abandons %s.\n\n", r.Cluster, r.Node, strings.Join(lost, ", "))
 	rows := [][]string{{"STREAM", "PARTITION", "LAST RECORD (UTC)", "MAY BE MISSING"}}
 	for _, p := range r.Partitions {
 		last, missing := "-", p.Missing
@@ -162,7 +162,7 @@ func printRecovery(a *cli.App, r *recoveryJSON) {
 			missing += "; THE REPLICA WAS STILL BEING COPIED"
 		}
 		if p.Damaged > 0 {
-			missing += "; " + prose.Plural(p.Damaged, "damaged range")
+			missing += "; " + prose.Plural(p.Damaged, "corrupt range")
 		}
 		if p.Deleted {
 			p.Stream += " (deleted)"
@@ -173,5 +173,5 @@ func printRecovery(a *cli.App, r *recoveryJSON) {
 	if r.Dropped > 0 {
 		fmt.Fprintf(a.Out, "\nTHE CATALOG IS CORRUPT: its last entries (%d) are dropped, with their streams and ACLs. Another node may have more.\n", r.Dropped)
 	}
-	fmt.Fprint(a.Out, "\nChanges that this node has missed are gone too: new streams, settings, rules, revoked tokens, erasures, positions of consumers.\n")
+	fmt.Fprint(a.Out, "\nChanges that this node has missed are gone too: new streams, settings, ACLs, revoked tokens, erasures, committed offsets.\n")
 }

@@ -19,17 +19,17 @@ func clusterRemoveCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use: "remove NODE", Short: "Copy the replicas of a node to others, and remove it from the cluster",
 		Long: `Copy the replicas of a node to the other nodes, and then remove the node from the cluster.
-Clients can publish and read all the time. The process of the node ends when it has left.
+Clients can publish and read all the time. The node's process exits when it has left.
 Its data directory can never be used again, and the cluster revokes its certificate. If the
 certificate stays valid, for example because other nodes share it, the command says so.
 
 The command waits until the node has left. Ctrl-C ends the command, but not the removal:
 call the command again to see the progress, or with --cancel to keep the node.
 
-If the node is down for good, its replicas are copied from the other nodes that have them.
+If the node is down permanently, its replicas are copied from the other nodes that have them.
 
-NODE is the number or the address of a node, as tidewire cluster status shows them. Of an
-address, the name of the host is enough.`,
+NODE is the number or the address of a node, as tidewire cluster status shows them. The host name
+of an address is enough.`,
 		Example: "  tidewire cluster remove 5 --dry-run\n  tidewire cluster remove 5\n  tidewire cluster remove tidewire-4     # a pod in Kubernetes\n  tidewire cluster remove 5 --cancel", Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := node(r.cn, c, args[0])

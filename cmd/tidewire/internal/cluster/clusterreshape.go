@@ -47,7 +47,7 @@ type reshaping struct {
 
 func newReshaping(a *cli.App, c *cobra.Command) *reshaping {
 	r := &reshaping{cn: a.Connection(c)}
-	c.Flags().BoolVar(&r.noWait, "no-wait", false, "do not wait: the cluster goes on by itself")
+	c.Flags().BoolVar(&r.noWait, "no-wait", false, "do not wait: the cluster continues by itself")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "only say what would move")
 	a.ProgressFlags(c)
 	r.v = a.View(c, reshapeJSON{})

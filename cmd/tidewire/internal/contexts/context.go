@@ -507,7 +507,7 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 			}
 			return nil
 		case *now != *before:
-			return &problem.Error{ID: explain.ContextExists, What: "context " + name + " was changed meanwhile, and not by this", Todo: "edit it again, if that is still wanted"}
+			return &problem.Error{ID: explain.ContextExists, What: "context " + name + " was changed by another command in the meantime", Todo: "edit it again, if that is still wanted"}
 		case after.Name != name && all.Index(after.Name) >= 0:
 			return &problem.Error{ID: explain.ContextExists, What: "there is a context " + after.Name + " already"}
 		}

@@ -27,7 +27,7 @@ import (
 
 const backupLong = `Back up streams while the cluster runs, and restore them.
 
-STORE is a directory or a bucket of S3:
+REPOSITORY is the backup repository, a directory or an S3 bucket:
   /var/backups/tidewire
   s3://BUCKET/PREFIX?region=eu-central-1
   s3://BUCKET?endpoint=https://minio:9000
@@ -36,7 +36,7 @@ Credentials for S3 come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or from
 ~/.aws/credentials. With role=instance in the address, they are those of the machine or pod.
 
 Each backup has all records that were acknowledged before it began, and the consumers with
-their offsets and acks. It reads only what the store does not have yet.`
+their offsets and acks. It reads only what the repository does not have yet.`
 
 const backupExample = `  tidewire backup create /var/backups/tidewire
   tidewire backup ls /var/backups/tidewire
@@ -152,9 +152,9 @@ func load(ctx context.Context, store objects.Store, id string) (*backup.Manifest
 func backupLsCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	c := &cobra.Command{
-		Use:     "ls STORE",
+		Use:     "ls REPOSITORY",
 		Aliases: []string{"list"},
-		Short:   "List the backups of a store",
+		Short:   "List the backups in a repository",
 		Example: "  tidewire backup ls /var/backups/tidewire\n  tidewire backup ls 's3://backups/tidewire?region=eu-central-1' --json | jq '.[-1]'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -209,7 +209,7 @@ func backupLsCommand(a *cli.App) *cobra.Command {
 type backupShownJSON struct {
 	backupJSON
 	Details     []backupStreamJSON `json:"stream_details" doc:"the streams"`
-	Rules       int                `json:"rules" doc:"number of access rules in the backup"`
+	Rules       int                `json:"rules" doc:"number of ACLs in the backup"`
 	Quotas      int                `json:"quotas" doc:"number of quotas in the backup"`
 	Revocations int                `json:"revocations" doc:"number of revoked certificates in the backup"`
 }
@@ -231,13 +231,13 @@ type backupPartitionJSON struct {
 	Number int            `json:"number" doc:"number of the partition, from 0"`
 	First  uint64         `json:"first_offset" doc:"offset of the oldest record"`
 	Next   uint64         `json:"next_offset" doc:"offset after the newest record"`
-	Lost   []backup.Range `json:"lost,omitempty" doc:"offsets that were damaged in the cluster, without a good copy"`
+	Lost   []backup.Range `json:"lost,omitempty" doc:"offsets that were corrupt in the cluster, without a good copy"`
 }
 
 func backupShowCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	c := &cobra.Command{
-		Use:     "show STORE [BACKUP]",
+		Use:     "show REPOSITORY [BACKUP]",
 		Short:   "Show what a backup has, by default the newest",
 		Example: "  tidewire backup show /var/backups/tidewire\n  tidewire backup show /var/backups/tidewire 20261224T020000Z",
 		Args:    cobra.RangeArgs(1, 2),
@@ -276,7 +276,7 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 				out.Details = append(out.Details, j)
 			}
 			return v.Print(out, func() {
-				access := prose.Plural(len(m.Rules), "rule")
+				access := prose.Plural(len(m.Rules), "ACL")
 				if len(m.Quotas) > 0 {
 					access += ", " + prose.Plural(len(m.Quotas), "quota")
 				}
@@ -306,12 +306,12 @@ func backupVerifyCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var quick bool
 	c := &cobra.Command{
-		Use:   "verify STORE [BACKUP]",
-		Short: "Check that a backup is whole, by default the newest",
+		Use:   "verify REPOSITORY [BACKUP]",
+		Short: "Check that a backup is intact, by default the newest",
 		Long: `Check that all parts of a backup exist and were not changed. This reads every byte. With
---quick, it only looks whether each part exists and has the right size.
+--quick, it only checks that each part exists and has the right size.
 
-The exit code is 0 if the backup is whole, and 1 if it is damaged. The output names damaged
+The exit code is 0 if the backup is intact, and 1 if it is corrupt. The output names corrupt
 parts by stream, partition and offsets.`,
 		Example: "  tidewire backup verify /var/backups/tidewire\n  tidewire backup verify --quick 's3://backups/tidewire?region=eu-central-1'",
 		Args:    cobra.RangeArgs(1, 2),
@@ -338,14 +338,14 @@ parts by stream, partition and offsets.`,
 			noteLosses(m.Streams, noter(a, &out.Notes))
 			err = v.Print(out, func() {
 				for i := range faults {
-					fmt.Fprintln(a.Out, a.Bad("damaged:"), faults[i].Error())
+					fmt.Fprintln(a.Out, a.Bad("corrupt:"), faults[i].Error())
 				}
 				if len(faults) == 0 {
 					how := "every byte was read"
 					if quick {
 						how = "only the sizes were checked"
 					}
-					fmt.Fprintf(a.Out, "backup %s is whole: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
+					fmt.Fprintf(a.Out, "backup %s is intact: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
 						prose.Size(of.Bytes)+withConsumers(of.Consumers), how)
 				}
 			})
@@ -371,13 +371,13 @@ func areOf(n int) string {
 // backupRemovedJSON is the result of backup rm.
 type backupRemovedJSON struct {
 	Removed []string `json:"removed" doc:"names of the removed backups"`
-	Bytes   int64    `json:"bytes" doc:"bytes that the store has more now"`
+	Bytes   int64    `json:"bytes" doc:"bytes freed in the repository"`
 }
 
 func backupRmCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	c := &cobra.Command{
-		Use:     "rm STORE BACKUP...",
+		Use:     "rm REPOSITORY BACKUP...",
 		Aliases: []string{"delete"},
 		Short:   "Remove backups, but no records that others need",
 		Example: "  tidewire backup rm /var/backups/tidewire 20261224T020000Z",
@@ -403,7 +403,7 @@ func backupRmCommand(a *cli.App) *cobra.Command {
 				return err
 			})
 			if err != nil {
-				return backupProblem("not all was removed", err)
+				return backupProblem("the removal is incomplete", err)
 			}
 			return v.Print(out, func() {
 				fmt.Fprintf(a.Out, "removed %s, which frees %s\n", prose.Plural(len(out.Removed), "backup"), prose.Size(out.Bytes))

@@ -38,7 +38,7 @@ func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, n
 			note("the quota of %s is not restored: %v", q.Who, err)
 			continue
 		}
-		err := cn.Quotas(ctx, "the streams are restored, but not all quotas, and no access rules", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
+		err := cn.Quotas(ctx, "the streams are restored, but not all quotas, and no ACLs", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
 			got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
 			switch {
 			case status.Code(err) == codes.Unimplemented:
@@ -75,7 +75,7 @@ func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Re
 func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revocation, note func(string, ...any)) error {
 	for _, r := range all {
 		var unable error
-		what := "the streams are restored, but no access rules, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
+		what := "the streams are restored, but no ACLs, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
 		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
 			if status.Code(err) == codes.Unimplemented || status.Convert(err).Message() == admin.ErrNoCertificates.Error() {

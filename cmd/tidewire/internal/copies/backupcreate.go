@@ -30,7 +30,7 @@ import (
 type backupCreatedJSON struct {
 	backupJSON
 	NewRecords uint64   `json:"new_records" doc:"records that no earlier backup had"`
-	NewBytes   int64    `json:"new_bytes" doc:"bytes that were added to the store"`
+	NewBytes   int64    `json:"new_bytes" doc:"bytes that were added to the repository"`
 	Seconds    float64  `json:"seconds" doc:"how long it took"`
 	Removed    []string `json:"removed,omitempty" doc:"older backups that --keep has removed"`
 	Notes      []string `json:"notes,omitempty" doc:"what you should know, such as streams that were left out"`
@@ -51,19 +51,19 @@ func backupCreateCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:   "create STORE",
+		Use:   "create REPOSITORY",
 		Short: "Back up the streams of a running cluster",
 		Long: `Back up the streams of a running cluster. The backup has every record that was
 acknowledged before it began, and the consumers with their offsets and acks. Only records that
-the store does not have yet are read, except in a stream from which records were erased, or
+the repository does not have yet are read, except in a stream from which records were erased, or
 removed by NATS clients, since the last backup.
 
 If it is interrupted, there is no new backup. Run the command again: it continues.
 
 With --stream, --keep neither counts nor removes backups that have other streams.
 
-A user with access rules needs the right to read the subjects of the streams. With the right
-admin, the backup also has the access rules, the quotas and the revocations.`,
+If the cluster enforces ACLs, you need the read permission on the streams' subjects. With the
+admin permission, the backup also has the ACLs, the quotas and the revocations.`,
 		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -220,7 +220,7 @@ func chosen(ctx context.Context, cn *cli.Connection, named []string, note func(s
 	case len(named) > 0 || !partial:
 		return all, named, nil
 	case len(all) == 0:
-		return nil, nil, &client.Error{Code: wire.CodeDenied, Message: "you may read none of the streams: an administrator can give the right with `tidewire acl allow`"}
+		return nil, nil, &client.Error{Code: wire.CodeDenied, Message: "you may read none of the streams: an administrator can give the permission with `tidewire acl allow`"}
 	}
 	note("the cluster has more streams, which you may not read: the backup lacks them")
 	for _, st := range all {
@@ -339,7 +339,7 @@ func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Strea
 
 // rules returns the access rules, or nothing if the user may not see them or the node has none.
 func rules(ctx context.Context, cn *cli.Connection) (out []backup.Rule, err error) {
-	err = cn.Access(ctx, "the access rules cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+	err = cn.Access(ctx, "the ACLs cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
 		if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unimplemented {
 			return nil

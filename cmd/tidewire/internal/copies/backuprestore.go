@@ -61,10 +61,10 @@ func backupRestoreCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:   "restore STORE [BACKUP]",
+		Use:   "restore REPOSITORY [BACKUP]",
 		Short: "Restore streams from a backup, by default the newest",
 		Long: `Restore streams from a backup into a running cluster. Offsets, times, keys, headers and order
-are those of the backup, so positions that programs have saved stay right. Consumer groups,
+are those of the backup, so offsets that applications have saved stay valid. Consumer groups,
 queues and NATS consumers continue where they were when the backup began.
 
 With --until, they get the acks of the last backup before that time, or none: a job that was
@@ -75,7 +75,7 @@ old one, and the subjects of its records change with it: a record of orders.new 
 orders-yesterday.new.
 
 Producers and consumers wait until all streams are restored. If the command is
-interrupted, run it again: it continues. Or finish one stream with --stream, or remove it
+interrupted, run it again: it continues. Or complete one stream with --stream, or remove it
 with tidewire stream rm.
 
 Records that were erased from the cluster after the backup are back after a restore.`,
@@ -89,7 +89,7 @@ Records that were erased from the cluster after the backup are back after a rest
 			}
 			out, err := restore(cn, c, args[0], strings.Join(args[1:], ""), &f)
 			if err != nil {
-				return backupProblem("not all was restored", err)
+				return backupProblem("the restore is incomplete", err)
 			}
 			return v.Print(out, func() {
 				for _, st := range out.Streams {
@@ -110,7 +110,7 @@ Records that were erased from the cluster after the backup are back after a rest
 	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
 	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; consumers then start as new")
 	c.Flags().BoolVar(&f.keepAcks, "keep-acks", false, "with --until, keep the later acks of the restored records")
-	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules, quotas and revocations that the cluster lacks")
+	c.Flags().BoolVar(&f.access, "access", false, "also restore the ACLs, quotas and revocations that the cluster lacks")
 	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
 	c.Flags().IntVar(&f.parallel, "parallel", 4, "restore `N` partitions at a time; each needs about 100 MB of memory")
 	a.ProgressFlags(c)
@@ -246,7 +246,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 
 func addRules(ctx context.Context, cn *cli.Connection, rules []backup.Rule) error {
 	for _, r := range rules {
-		err := cn.Access(ctx, "the streams are restored, but not all access rules", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+		err := cn.Access(ctx, "the streams are restored, but not all ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role}})
 			return err
 		})
@@ -345,6 +345,7 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 		note("stream %s keeps its records by limits now, because it may lack consumers: create them, and then update its retention to interest", want.Name)
 	}
 	var out *adminv1.Stream
+	var mayLackNodes bool
 	what := "stream " + want.Name + " was not restored"
 	err := t.cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: want.Name})
@@ -362,8 +363,14 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 			want.Replicas = asked
 		}
 		out = made.GetStream()
+		if cli.HasCode(err, wire.CodeUnsupported) || cli.HasCode(err, wire.CodeNotLeader) {
+			mayLackNodes = want.Replicas > 1
+		}
 		return err
 	})
+	if p, ok := errors.AsType[*problem.Error](err); ok && mayLackNodes {
+		p.Todo = "check the nodes with `tidewire cluster status`. To restore onto a single node, give --replicas 1"
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -431,7 +438,7 @@ func (t *restoreTarget) incomplete(name string, err error, several bool) error {
 		again = "remove the incomplete stream with `tidewire stream rm " + name + " --purge`, and restore another backup"
 	}
 	if several {
-		again += ". To finish one of the other streams alone, add --stream NAME"
+		again += ". To complete one of the other streams alone, add --stream NAME"
 	}
 	q := *p
 	q.Todo = again

@@ -28,7 +28,7 @@ type mirrorJSON struct {
 	Copied        uint64    `json:"copied" doc:"records that this command has copied"`
 	Behind        *uint64   `json:"behind_records,omitempty" doc:"at most so many records were missing at the target when the source last answered; absent until that is known"`
 	BehindSeconds float64   `json:"behind_s" doc:"the target has everything that the source had so many seconds ago; until that is known, the time since the command began"`
-	Consumers     int       `json:"consumers" doc:"consumers whose positions are copied"`
+	Consumers     int       `json:"consumers" doc:"consumers whose committed offsets are copied"`
 	Problem       string    `json:"problem,omitempty" doc:"why the last attempt has failed; the command tries again"`
 }
 
@@ -56,17 +56,17 @@ func MirrorCommand(a *cli.App) *cobra.Command {
 		Short: "Copy a stream from Kafka, NATS or another cluster, and follow it",
 		Long: `Copy a topic of Kafka, or a stream of a NATS server or another Tidewire cluster, and keep the
 copy up to date until you stop the command. The copy has the same name, settings, offsets, times
-and headers, and the consumers with their positions. The offset of a NATS message is its
+and headers, and the consumers with their committed offsets. The offset of a NATS message is its
 sequence minus 1. From Kafka, the command copies the committed records and the offsets of
 groups; for groups, the target needs the setting kafka.enabled.
 
 The copy takes no publishes until "tidewire mirror promote" ends the mirror. The command
-changes no record and no position at the source. It waits while a side is down. If it is
+changes no record and no committed offset at the source. It waits while a side is down. If it is
 stopped or killed, run it again: it continues without duplicates.
 
 Records that the source deletes, purges or erases after they were copied stay at the target,
-until its own retention deletes them. Of a consumer, only the first unfinished record is
-copied: it gets the later ones again.
+until its own retention deletes them. For each consumer, only the offset of its first unacked
+record is copied, so later records are redelivered.
 
 A NATS source gets credentials from the URL, from NATS_USER and NATS_PASSWORD, from NATS_TOKEN,
 or from the --nats flags. A Kafka source gets them from the URL, from KAFKA_USER and
@@ -83,7 +83,7 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 	}
 	v.mirrorSides = newMirrorSides(a, c)
 	f := c.Flags()
-	f.BoolVar(&v.once, "once", false, "copy what the source has, and end; the copy stays a mirror")
+	f.BoolVar(&v.once, "once", false, "copy what the source has, and exit; the copy stays a mirror")
 	f.IntVar(&v.replicas, "replicas", 0, "keep a new mirror on `N` nodes; default: 3, or all nodes if there are fewer")
 	f.DurationVar(&v.interval, "interval", time.Second, "how long to wait before asking the source for more")
 	f.StringVar(&v.metrics, "metrics", "", "serve the lag for Prometheus at `ADDRESS`, without TLS")
@@ -220,11 +220,11 @@ func (v *mirroring) report(always bool) {
 	lag := prose.Span(time.Duration(j.BehindSeconds * float64(time.Second)))
 	switch {
 	case j.Problem != "":
-		text += fmt.Sprintf("; %s behind; trying again: %s", lag, j.Problem)
+		text += fmt.Sprintf("; lag %s; trying again: %s", lag, j.Problem)
 	case j.Behind == nil:
 		text += "; waiting for an answer"
 	case *j.Behind > 0:
-		text += fmt.Sprintf("; up to %s and %s behind", prose.Plural(*j.Behind, "record"), lag)
+		text += fmt.Sprintf("; lag up to %s and %s", prose.Plural(*j.Behind, "record"), lag)
 	case late:
 		text += fmt.Sprintf("; has what the source had %s ago", lag)
 	default:

@@ -145,7 +145,7 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 	}
 	for one := range strings.SplitSeq(s.from, ",") {
 		if u, err := url.Parse(strings.TrimSpace(one)); err != nil || u.Scheme != "nats" && u.Scheme != "tls" || u.Host == "" { // err may have the password
-			return "", &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is no nats:// or tls:// URL", Code: problem.ExitUsage,
+			return "", &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is not a nats:// or tls:// URL", Code: problem.ExitUsage,
 				Todo: "write nats://HOST:PORT or kafka://HOST:PORT, and give a password with special characters as NATS_PASSWORD"}
 		}
 	}

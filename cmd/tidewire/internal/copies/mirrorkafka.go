@@ -41,7 +41,7 @@ func (k *kafkaFlags) add(f *pflag.FlagSet) {
 func (s *mirrorSides) openKafka(ctx context.Context, m *mirror.Mirror, where string) error {
 	from, ok := parseKafkaURL(s.from)
 	if !ok {
-		return &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is no kafka:// or kafka+tls:// URL", Code: problem.ExitUsage,
+		return &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is not a kafka:// or kafka+tls:// URL", Code: problem.ExitUsage,
 			Todo: "write kafka://HOST:PORT,HOST:PORT, and give a password with special characters as KAFKA_PASSWORD"}
 	}
 	const todo = "check the URL and the credentials; `tidewire mirror --help` says how to give them"

@@ -33,13 +33,13 @@ func mirrorPromoteCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "promote STREAM",
 		Short: "End a mirror, so that its stream takes publishes",
-		Long: `End a mirror, so that its stream takes publishes. This cannot be undone. Stop the programs that
+		Long: `End a mirror, so that its stream takes publishes. This cannot be undone. Stop the applications that
 use the source first.
 
-With --from, the command copies the last records and positions. After the promotion it asks the
-source how many records are missing. If the source does not answer, or without --from, it
-promotes what the target has, and says that it does not know. A mirror that still runs ends
-by itself.
+With --from, the command copies the last records and committed offsets. After the promotion it
+asks the source how many records are missing. If the source does not answer, or without --from,
+it promotes what the target has, and says that it does not know. A mirror that still runs ends by
+itself.
 
 The exit code is 0 if the stream is promoted. A script can read the field missing_records.`,
 		Example: "  tidewire mirror promote ORDERS --from nats://old:4222 --to-nats 127.0.0.1:4222\n" +
@@ -103,7 +103,7 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 		}
 		if why := cmp.Or(unconnected, unreached); why != nil && out.Unknown == "" {
 			out.Unknown = why.Error()
-			note("the last records and positions were not copied: " + out.Unknown)
+			note("the last records and committed offsets were not copied: " + out.Unknown)
 		}
 		return nil
 	}

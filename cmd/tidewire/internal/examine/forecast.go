@@ -22,8 +22,9 @@ const forecastLong = `Show when a partition loses its majority because disks fil
 first, and whether the peak of the next day fits. If a disk fills, show the smallest changes
 that prevent it.
 
-15 seconds after its start, a node forecasts from the present rate. It changes to what it
-has learned from up to eight weeks while that has the better record. BASIS says which it is.
+15 seconds after its start, a node forecasts from the present rate. It switches to a model
+learned from up to eight weeks of traffic whenever that has been more accurate. BASIS says which
+it is.
 
 A range holds with a probability of about 80%. PROVEN is the highest rate that the node has
 stored without trouble; it may be able to store more. ERROR is the mean error of the node's

@@ -21,7 +21,7 @@ type forecastJSON struct {
 	Yesterday float64            `json:"yesterday_error" doc:"mean error of 'the same as yesterday' meanwhile"`
 	Disk      *diskFullJSON      `json:"disk,omitempty" doc:"when the disk is full; missing if there is no forecast"`
 	Stored    *rateForecastJSON  `json:"stored,omitempty" doc:"bytes a second that the node will store; missing if there is no forecast"`
-	Consumers []consumerFullJSON `json:"consumers" doc:"consumers that are behind, in the partitions that the node leads"`
+	Consumers []consumerFullJSON `json:"consumers" doc:"consumers with lag, in the partitions that the node leads"`
 	Basis     string             `json:"basis,omitempty" doc:"what the forecast rests on: present rate or learned"`
 	Assumed   string             `json:"assumed,omitempty" doc:"lost or added, if --if says so"`
 	Peak      *peakJSON          `json:"peak,omitempty" doc:"the busiest half hour of the next day"`
@@ -49,10 +49,10 @@ type rateForecastJSON struct {
 type consumerFullJSON struct {
 	Stream   string     `json:"stream" doc:"name of the stream"`
 	Consumer string     `json:"consumer" doc:"name of the consumer"`
-	Left     uint64     `json:"left" doc:"unfinished records"`
-	Speed    float64    `json:"speed" doc:"records that it finishes in a second"`
+	Left     uint64     `json:"left" doc:"lag in records"`
+	Speed    float64    `json:"speed" doc:"records that it processes per second"`
 	CaughtUp *time.Time `json:"caught_up" doc:"when it has caught up; null: not within a week"`
-	Loses    *time.Time `json:"loses" doc:"when retention begins to delete records that it has not finished; null: not within a week"`
+	Loses    *time.Time `json:"loses" doc:"when retention begins to delete records that it has not processed; null: not within a week"`
 	Early    *time.Time `json:"early" doc:"it loses records before with a probability of 10%; null: not within a week"`
 	Late     *time.Time `json:"late" doc:"it loses records before with a probability of 90%; null: not within a week"`
 	First    bool       `json:"first" doc:"it is the first consumer of the cluster that loses records"`

@@ -154,12 +154,12 @@ func (t *forecastText) asKnown() string {
 func (t *forecastText) firstLoss() string {
 	c := t.FirstLoss
 	if c == nil {
-		return "No consumer that is behind loses records within a week" + t.asKnown() + "."
+		return "No lagging consumer loses records within a week" + t.asKnown() + "."
 	}
 	text := fmt.Sprintf("Consumer %s is the first to lose records, of stream %s, %s.", c.Consumer, c.Stream, t.event(c.LosesTime, c.EarlyTime, c.LateTime))
 	for _, n := range t.Nodes {
 		if t.NeededSpeed > c.Speed && slices.ContainsFunc(n.Forecast.Consumers, func(other *adminv1.ConsumerForecast) bool { return proto.Equal(c, other) }) {
-			return text + fmt.Sprintf(" On node %d it finishes %s, and needs %s.", n.Forecast.Node, prose.Rate(c.Speed), prose.Rate(t.NeededSpeed))
+			return text + fmt.Sprintf(" On node %d it processes %s, and needs %s.", n.Forecast.Node, prose.Rate(c.Speed), prose.Rate(t.NeededSpeed))
 		}
 	}
 	return text
@@ -171,10 +171,10 @@ func (t *forecastText) peak() string {
 	if len(over) == 0 {
 		fits := "The peak of the next day fits"
 		if slices.ContainsFunc(t.Nodes, byPresentRate) {
-			fits += " if the present rate goes on"
+			fits += " if the present rate continues"
 		}
 		if slices.ContainsFunc(t.known, (*adminv1.NodeOutlook).GetAdded) {
-			return fits + t.asKnown() + ": each of the present nodes has stored as much without trouble."
+			return fits + t.asKnown() + ": each current node has stored as much without trouble."
 		}
 		return fits + t.asKnown() + ": each node has stored as much without trouble."
 	}
@@ -237,7 +237,7 @@ func (t *forecastText) plots() (lines []string) {
 
 func (t *forecastText) consumers() [][]string {
 	const within = "within a week"
-	rows := [][]string{{"CONSUMER", "STREAM", "NODE", "LEFT", "SPEED", "CAUGHT UP", "LOSES RECORDS", "BETWEEN"}}
+	rows := [][]string{{"CONSUMER", "STREAM", "NODE", "LAG", "SPEED", "CAUGHT UP", "LOSES RECORDS", "BETWEEN"}}
 	for _, n := range t.Nodes {
 		for _, c := range n.Forecast.Consumers {
 			rows = append(rows, []string{c.Consumer, c.Stream, strconv.FormatUint(n.Forecast.Node, 10), prose.Count(c.LeftRecords), prose.Rate(c.Speed),
@@ -261,7 +261,7 @@ func (t *forecastText) notes() (lines []string) {
 		lines = append(lines, note)
 	}
 	if slices.ContainsFunc(t.Nodes, byPresentRate) {
-		lines = append(lines, `"Present rate" assumes that the traffic of the last minutes goes on.`)
+		lines = append(lines, `"Present rate" assumes that the traffic of the last minutes continues.`)
 	}
 	if t.Time == nil {
 		lines = append(lines, "The node that was asked runs an older version, which does not forecast for the cluster.")

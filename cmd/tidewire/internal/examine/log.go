@@ -18,8 +18,8 @@ changes nothing. It refuses a directory that a running node uses.`
 const logExitCodes = `
 
 Exit codes:
-  0   no damage
-  1   data are damaged or missing
+  0   no corruption
+  1   data are corrupt or missing
   2   wrong usage
   66  cannot read DIR: it does not exist, is not a data directory, or needs other permissions
   75  a node runs on the directory`

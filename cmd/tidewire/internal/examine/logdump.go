@@ -24,7 +24,7 @@ import (
 
 const dumpLong = logLong + `
 
-dump prints the entries, their batches and the records of these. It reports a damaged range
+dump prints the entries, their batches and their records. It reports a corrupt range
 where it occurs, and continues after it. With --json, each line is one object:
 {"log": …}, {"entry": …}, {"batch": …}, {"record": …}, {"damage": …}.` + logExitCodes
 
@@ -47,7 +47,7 @@ func logDumpCommand(a *cli.App) *cobra.Command {
 	f := c.Flags()
 	f.Uint64Var(&d.from, "from", 0, "begin with the record at `OFFSET`; it is an error if no log has this record")
 	f.Uint64Var(&d.limit, "limit", 0, "print at most `N` records and entries without records from each log")
-	f.BoolVar(&d.full, "full", false, "print whole values, not only their first 80 bytes")
+	f.BoolVar(&d.full, "full", false, "print complete values, not only their first 80 bytes")
 	a.ProgressFlags(c)
 	d.view = a.View(c, dumpItem{}, cli.FormatText, cli.FormatJSON)
 	return c
@@ -291,7 +291,7 @@ func (d *dump) find(l *storage.Log, o storage.Offset) (storage.Index, error) {
 func (d *dump) damage(c *storage.CorruptError) error {
 	d.damaged = true
 	return d.print(dumpItem{Damage: new(inspect.DamageOf(c))},
-		"DAMAGE: entries [%d, %d), %s: %s (%s, byte %d)\n", c.FirstIndex, c.EndIndex, cli.OffsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
+		"CORRUPT: entries [%d, %d), %s: %s (%s, byte %d)\n", c.FirstIndex, c.EndIndex, cli.OffsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
 }
 
 // count stops the log when enough is printed.
@@ -327,7 +327,7 @@ func (d *dump) entry(e *storage.Entry) error {
 	}
 	d.damaged = true
 	return d.print(dumpItem{Damage: &inspect.Damage{Start: uint64(e.Base), End: uint64(e.Base) + uint64(e.Records), Reason: err.Error()}},
-		"DAMAGE: %s: %v\n", cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)), err)
+		"CORRUPT: %s: %v\n", cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)), err)
 }
 
 func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {

@@ -18,22 +18,22 @@ import (
 const verifyLong = logLong + `
 
 verify reads all data. It checks the checksum of every frame, batch and snapshot, the chain
-from frame to frame, and that the offsets have no gaps. It reports damage with the file, the
+from frame to frame, and that the offsets have no gaps. It reports corruption with the file, the
 byte and the exact range of offsets.
 
-A torn tail does not count as damage. A crash in the middle of a write leaves one, and the
+A torn tail does not count as corruption. A crash in the middle of a write leaves one, and the
 node removes it at the next start. It looks the same if the disk has destroyed the last
 acknowledged writes before a crash. The node then gets them back only from another replica.
 
 The output has one line for each log: its directory, its partition (stream/number), ok or
 the problem, the readable records and batches, the half-open range of offsets, the number of
 Raft entries (batches, changes of leadership and commands) and segments, and the bytes on
-disk. The line also says if the log was not closed in good order, as after a crash.
+disk. The line also says if the log was not closed cleanly, as after a crash.
 
-If DIR is a whole data directory, verify also reads the catalog and the Raft votes. If a log
+If DIR is an entire data directory, verify also reads the catalog and the Raft votes. If a log
 has no data, although the catalog lists it and the votes prove that it had entries, verify
 reports it as MISSING. A partition that the catalog does not know is a stray, which is not
-damage.` + logExitCodes
+corruption.` + logExitCodes
 
 func logVerifyCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
@@ -101,12 +101,15 @@ func sayVerified(a *cli.App, r *inspect.Report) {
 			s = append([]string{fmt.Sprintf("%s in %s", prose.Plural(r.Records, "record"), prose.Numbered(r.Batches, "batch", "batches")), cli.OffsetsText(storage.Offset(r.First), storage.Offset(r.Next))}, s...)
 		}
 		if !r.Clean {
-			s = append(s, "not closed in good order")
+			s = append(s, "not closed cleanly")
 		}
 	}
 	name, state := r.Log, r.State
 	if r.Owner != nil {
 		name += " " + r.Owner.String()
+	}
+	if state == "damaged" { // a released JSON value
+		state = "corrupt"
 	}
 	if state != "ok" {
 		state = a.Bad(strings.ToUpper(state))
@@ -123,7 +126,7 @@ func sayVerified(a *cli.App, r *inspect.Report) {
 		fmt.Fprintf(a.Out, "%s: %s, %s\n", r.Log, state, r.Error)
 	}
 	if t := r.Torn; t != nil {
-		fmt.Fprintf(a.Out, "               torn tail: %s at byte %s of %s are an unfinished or destroyed write; the next start removes them\n",
+		fmt.Fprintf(a.Out, "               torn tail: %s at byte %s of %s are an incomplete or destroyed write; the next start removes them\n",
 			prose.Plural(t.Bytes, "byte"), prose.Count(t.Position), t.Path)
 	}
 	for _, d := range r.Damage {
@@ -152,12 +155,12 @@ func sumUp(a *cli.App, reports []*inspect.Report) {
 	}
 	var verdicts []string
 	if damaged > 0 {
-		verdicts = append(verdicts, a.Bad(fmt.Sprintf("damage in %d of them", damaged)))
+		verdicts = append(verdicts, a.Bad(fmt.Sprintf("corruption in %d of them", damaged)))
 	}
 	if missing > 0 {
 		verdicts = append(verdicts, a.Bad(fmt.Sprintf("%d missing", missing)))
 	}
-	verdict := cmp.Or(strings.Join(verdicts, ", "), "no damage")
+	verdict := cmp.Or(strings.Join(verdicts, ", "), "no corruption")
 	if strays > 0 {
 		verdict += ", " + prose.Plural(strays, "stray")
 	}

@@ -19,9 +19,10 @@ import (
 )
 
 const topLong = `Show streams, consumers and nodes with their rates, their lag and what is wrong with them, and
-keep the table up to date. Rates are those of the last 10 to 15 seconds. LAG is the age of
-the oldest record that a consumer has not finished; a stream has that of its slowest consumer.
-For a node, it is the number of records that its replicas lack.
+keep the table up to date. Rates are those of the last 10 to 15 seconds. A consumer's LAG is the
+number of records that it has not committed or acked, and OLDEST is the age of the oldest one. A
+stream shows OLDEST for its slowest consumer. A node's LAG is the number of records that its
+replicas lack, and WRITES is the rate at which they write.
 
 Keys:
 ` + topKeys + `
@@ -82,9 +83,9 @@ func TopCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
-	c.Flags().BoolVar(&once, "once", false, "print the tables once, and end")
+	c.Flags().BoolVar(&once, "once", false, "print the tables once, and exit")
 	c.Flags().DurationVar(&interval, "interval", 2*time.Second, "time between two updates")
-	cli.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag, name")
+	cli.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag (OLDEST, or LAG for nodes), name")
 	v = a.View(c, topJSON{})
 	return c
 }

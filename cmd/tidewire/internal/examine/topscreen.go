@@ -22,10 +22,10 @@ const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :con
   R L N          sort by rate, lag, name
   /              show only rows that contain a text
   enter, d       explain the row, as tidewire why does
-  w              explain the whole cluster
+  w              explain the entire cluster
   esc            go back, or clear the filter
   ?              show the keys
-  q, :q, ctrl-c  end`
+  q, :q, ctrl-c  quit`
 
 // topScreen is the screen of top (tea.Model).
 type topScreen struct {
@@ -340,7 +340,7 @@ func (t *topScreen) tableLines() []string {
 
 // fitting leaves out the least important columns until the table fits a width, so that names and numbers stay whole.
 func fitting(cells [][]string, width int) [][]string {
-	for _, name := range []string{"ADDRESS", "BYTES", "STORES", "SIZE", "STREAMS", "ACK", "LEADS", "MEMBERS", "READERS"} {
+	for _, name := range []string{"ADDRESS", "BYTES", "WRITES", "SIZE", "STREAMS", "ACK", "LEADS", "MEMBERS", "READERS"} {
 		needed := -cli.ColumnGap
 		for _, w := range cli.ColumnWidths(cells) {
 			needed += w + cli.ColumnGap

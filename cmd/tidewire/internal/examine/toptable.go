@@ -48,11 +48,11 @@ type topStreamJSON struct {
 
 type topConsumerJSON struct {
 	Name    string   `json:"name" doc:"name of the consumer"`
-	Kind    string   `json:"kind" doc:"positions or queue"`
+	Kind    string   `json:"kind" doc:"positions (a consumer group) or queue"`
 	Streams []string `json:"streams" doc:"the streams that it reads"`
-	Members int      `json:"members" doc:"programs that use it"`
-	Rate    float64  `json:"records_per_s" doc:"records a second that it finishes, with those that its filters leave out"`
-	Left    uint64   `json:"left" doc:"unfinished records"`
+	Members int      `json:"members" doc:"clients that use it"`
+	Rate    float64  `json:"records_per_s" doc:"records per second that it commits, acks, dead-letters or drops, including those that its filters skip"`
+	Left    uint64   `json:"left" doc:"lag in records"`
 	Lag     float64  `json:"lag_s" doc:"seconds since the broker received the oldest of them; 0 if there is none"`
 	Trouble []string `json:"trouble" doc:"as for streams"`
 }
@@ -141,18 +141,18 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	}
 	switch name {
 	case topStreams:
-		head = []string{"STREAM", "RATE", "BYTES", "ACK", "SIZE", "READERS", "LAG", "TROUBLE"}
+		head = []string{"STREAM", "RATE", "BYTES", "ACK", "SIZE", "READERS", "OLDEST", "TROUBLE"}
 		for _, r := range t.Streams {
 			add(diagnose.KindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
 				secondsText(r.Lag, prose.Roughly))
 		}
 	case topConsumers:
-		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LEFT", "LAG", "TROUBLE"}
+		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LAG", "OLDEST", "TROUBLE"}
 		for _, r := range t.Consumers {
 			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.SomeNames(r.Streams), prose.Count(r.Members), prose.Rate(r.Rate), prose.Count(r.Left), secondsText(r.Lag, prose.Roughly))
 		}
 	case topNodes:
-		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "STORES", "SYNC", "LAG", "FREE", "TROUBLE"}
+		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "WRITES", "SYNC", "LAG", "FREE", "TROUBLE"}
 		for _, r := range t.Nodes {
 			cells := []string{r.Address, "-", "-", "-", "-", "-", "-"}
 			if r.Reachable {

@@ -15,21 +15,21 @@ import (
 )
 
 const whyLong = `Explain why nothing arrives, why there is no leader, why something is slow, or why disk space
-is not freed. Each finding comes with what helps. If nothing is wrong, the command says what
+is not freed. Each finding comes with advice. If nothing is wrong, the command says what
 it has checked. It changes nothing.
 
 NAME is a stream, a consumer, the number or address of a node, or a subject or filter. If the
 name is ambiguous, give its KIND first: stream, consumer, node or subject. Without a name, the
-command looks at the whole cluster.
+command looks at the entire cluster.
 
-Any node that runs can answer, also if the others are down. The exit code is 0 whatever the
+Any running node can answer, even if the others are down. The exit code is 0 whatever the
 command finds; a script can read the field ok.`
 
-const whyExample = `  tidewire why                     # the whole cluster
+const whyExample = `  tidewire why                     # the entire cluster
   tidewire why orders              # a stream, its consumers and its nodes
   tidewire why consumer billing
   tidewire why node 2
-  tidewire why orders.eu.new       # which stream takes this subject, and who reads it
+  tidewire why orders.eu.new       # the stream that captures this subject, and its consumers
   tidewire why -o json | jq -e .ok`
 
 // WhyCommand returns `tidewire why`.
@@ -37,12 +37,12 @@ func WhyCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "why [[KIND] NAME]", Short: "Explain what is wrong, and what helps", Long: whyLong, Example: whyExample, Args: cobra.MaximumNArgs(2),
+		Use: "why [[KIND] NAME]", Short: "Explain what is wrong, and how to fix it", Long: whyLong, Example: whyExample, Args: cobra.MaximumNArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			request := new(adminv1.ExamineRequest)
 			if len(args) > 0 {
 				if request.Target = args[len(args)-1]; request.Target == "" || !utf8.ValidString(request.Target) {
-					return cli.Usage(c, fmt.Errorf("%q is no name", request.Target))
+					return cli.Usage(c, fmt.Errorf("%q is not a name", request.Target))
 				}
 			}
 			if len(args) == 2 {

@@ -29,7 +29,7 @@ const (
 
 // GoesOn says how to watch a change after the command has ended, and how to stop it.
 func (f *Change) GoesOn() string {
-	s := fmt.Sprintf("the cluster goes on by itself; `%s` shows the progress", f.Again)
+	s := fmt.Sprintf("the cluster continues by itself; `%s` shows the progress", f.Again)
 	if f.Stop != "" {
 		s += fmt.Sprintf(", and `%s` stops it", f.Stop)
 	}

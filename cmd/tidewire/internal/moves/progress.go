@@ -94,7 +94,7 @@ func whyStill(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) strin
 	case left.Leaderships > 0:
 		return "waiting for other replicas that can lead"
 	case now.GetRebalancing():
-		return "waiting for the right nodes to lead"
+		return "waiting for the preferred nodes to lead"
 	case len(leaving) > 0:
 		return fmt.Sprintf("all replicas are copied; waiting for node %s to leave", cli.NodeList(leaving))
 	}

@@ -69,7 +69,7 @@ func DemoCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if d.count != 1 && (d.count < 3 || d.count > maxDevNodes) {
-				return cli.Usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: with two, either is needed", d.count, maxDevNodes))
+				return cli.Usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: a cluster of two cannot lose a node", d.count, maxDevNodes))
 			}
 			// Whatever comes, the node is stopped and the files are removed; so a second signal ends nothing early.
 			ctx, stop := signal.NotifyContext(c.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
@@ -95,7 +95,7 @@ func DemoCommand(a *cli.App) *cobra.Command {
 
 func (d *demo) run(ctx context.Context) (err error) {
 	if d.self, err = os.Executable(); err != nil {
-		return &problem.Error{ID: explain.DemoFailed, What: "cannot find this program's own file", Err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot find the path of this binary", Err: err}
 	}
 	if d.dir, err = os.MkdirTemp("", "tidewire-demo-*"); err != nil {
 		return &problem.Error{ID: explain.NoTemporary, What: "there is no temporary directory", Err: err}
@@ -123,7 +123,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 			return d.failed(err)
 		}
 	}
-	d.say("\nWhat was acknowledged is what is there.\n")
+	d.say("\nEvery acknowledged record is there.\n")
 	if d.keep {
 		d.leave()
 	}

@@ -115,12 +115,12 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	}
 	doors := ""
 	if a := n.NATSAddr(); a != nil {
-		doors = fmt.Sprintf("  nats     %s, for programs written for NATS\n", a)
+		doors = fmt.Sprintf("  nats     %s, for NATS clients\n", a)
 	} else if v.nats != "" {
 		doors = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
 	}
 	if a := n.KafkaAddr(); a != nil {
-		doors += fmt.Sprintf("  kafka    %s, for programs written for Kafka\n", a)
+		doors += fmt.Sprintf("  kafka    %s, for Kafka clients\n", a)
 	}
 	at := v.app.Self
 	if addr := n.Addr().String(); addr != cli.DefaultServer {

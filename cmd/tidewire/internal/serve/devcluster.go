@@ -131,7 +131,7 @@ func (v *server) reportEnds(ctx context.Context, l *localcluster.Cluster) {
 			if n.Err != nil {
 				how = n.Err.Error()
 			}
-			fmt.Fprintf(v.app.Out, "\nNode %d has ended: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.Command(v.app.Self, n))
+			fmt.Fprintf(v.app.Out, "\nNode %d has exited: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.Command(v.app.Self, n))
 		})
 	}
 	watching.Wait()
@@ -148,7 +148,7 @@ func (v *server) welcomeNodes(l *localcluster.Cluster, temp bool) {
 		fmt.Fprintf(&nodes, "  node %d   %s   process %d\n", i+1, n.Address, n.PID())
 	}
 	if v.kafka {
-		fmt.Fprintf(&nodes, "  kafka    the same addresses, for programs written for Kafka\n")
+		fmt.Fprintf(&nodes, "  kafka    the same addresses, for Kafka clients\n")
 	}
 	at := v.app.Self
 	if l.Nodes[0].Address != cli.DefaultServer {

@@ -54,7 +54,7 @@ Exit codes:
   2   wrong usage: flags are wrong, or no data directory is named
   74  a write or sync failed: all acknowledged records are on disk, and the node acknowledges no more
   75  the node refused the data directory: it is in use, belongs to something else, has another
-      version, is damaged, unreadable or read-only, or is not a directory
+      version, is corrupt, unreadable or read-only, or is not a directory
   76  the disk is full despite the reserved space: free some space, then start the node again
   77  the file system became read-only while the node ran
   78  the configuration is wrong, or needs more memory than there is
@@ -299,7 +299,7 @@ func (v *server) notStarted(err error) error {
 func (v *server) refusedAdvice(err error) string {
 	const replace = "In a cluster whose other nodes are intact, start the node with an empty directory and --replace with its number. " +
 		"Do not put back older files there: that can lose acknowledged records. "
-	verify := "`tidewire log verify " + v.data + "` lists the damage; copy the directory before you change anything. "
+	verify := "`tidewire log verify " + v.data + "` lists the corruption; copy the directory before you change anything. "
 	switch {
 	case errors.Is(err, broker.ErrDataDir) && broker.ErrorID(err) == explain.DataDirDamaged:
 		return "follow that advice, if there is any. Otherwise " + verify + replace + "On a standalone node, put it back from a copy"
@@ -314,11 +314,11 @@ func (v *server) refusedAdvice(err error) string {
 	case broker.ErrorID(err) == explain.DataDirUnread:
 		return "check the disk (dmesg, SMART), then start the node again; the node has changed nothing"
 	case errors.Is(err, storage.ErrVersion):
-		return "run the version of Tidewire that wrote the directory; the node has changed nothing, and nothing is damaged"
+		return "run the version of Tidewire that wrote the directory; the node has changed nothing, and nothing is corrupt"
 	case errors.Is(err, storage.ErrForeign):
 		return "restore the right file: " + v.data + " contains a file of another node or partition"
 	case errors.Is(err, raft.ErrStable), errors.Is(err, raft.ErrLogLost):
-		return verify + replace + "On a standalone node, restore the whole directory from one copy: " +
+		return verify + replace + "On a standalone node, restore the entire directory from one copy: " +
 			"its logs do not match its votes (stable.db, catalog.db)"
 	}
 	return verify + replace + "On a standalone node, restore from a copy, as `tidewire explain " + broker.ErrorID(err).String() + "` says"

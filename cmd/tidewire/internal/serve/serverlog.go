@@ -178,7 +178,7 @@ func (c *floodCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Ch
 	}
 	if told, now := f.told.Load(), e.Time.UnixNano(); now-told >= logTally && f.told.CompareAndSwap(told, now) {
 		if n := f.dropped.Swap(0); n > 0 {
-			_ = c.Write(zapcore.Entry{Level: zapcore.WarnLevel, Time: e.Time, Message: "log lines were left out: there were too many, or nothing read them"},
+			_ = c.Write(zapcore.Entry{Level: zapcore.WarnLevel, Time: e.Time, Message: "log lines were dropped: there were too many, or nothing read them"},
 				[]zapcore.Field{zap.Int64("lines", n)})
 		}
 	}

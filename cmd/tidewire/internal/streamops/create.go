@@ -67,6 +67,6 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 		differ("has", prose.Plural(st.Replicas, "replica"), prose.Plural(cfg.Replicas, "replica"))
 	}
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
-	differ("keeps", KeepsOf(st, latest), KeepsOf(&wanted, uint32(cfg.KeepLatest)))
+	differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
 	return out
 }

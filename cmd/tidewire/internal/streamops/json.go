@@ -28,13 +28,13 @@ type StreamJSON struct {
 	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
 	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
-	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have finished, and the field records counts them until their segment is deleted"`
+	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have acked, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
 	Sealed     bool            `json:"sealed,omitempty" doc:"the stream takes no more records, and its subjects and limits cannot change"`
 	Former     []string        `json:"former_subjects,omitempty" doc:"subject filters that the stream has captured before; it may still have such records"`
-	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to the object store, in seconds"`
-	TierBytes  uint64          `json:"tier_bytes,omitempty" doc:"each partition has about this many bytes on disk, and older records move to the object store"`
-	Archived   uint64          `json:"archived_bytes,omitempty" doc:"size of the records in the object store"`
+	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to object storage, in seconds"`
+	TierBytes  uint64          `json:"tier_bytes,omitempty" doc:"each partition has about this many bytes on disk, and older records move to object storage"`
+	Archived   uint64          `json:"archived_bytes,omitempty" doc:"size of the records in object storage"`
 	Deleted    bool            `json:"deleted,omitempty" doc:"the stream is deleted, and its data are not purged yet"`
 	DeletedAt  *time.Time      `json:"deleted_at,omitempty" doc:"when the stream was deleted"`
 	PurgeAt    *time.Time      `json:"purge_at,omitempty" doc:"when the node will remove the stream's data"`
@@ -45,6 +45,8 @@ type StreamJSON struct {
 
 	Erasing []uint64         `json:"erasing,omitempty" doc:"nodes that still have records that are to be erased; only in stream show"`
 	Tiering *adminv1.Tiering `json:"-"`
+
+	KeepsWhenFull bool `json:"-"`
 
 	ErasingSince *time.Time `json:"erasing_since,omitempty" doc:"when the first of these erasures began"`
 }
@@ -107,7 +109,7 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 
 // SetSettings fills in the settings that only the admin API tells. s may be nil.
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
-	j.KeepLatest, j.Kafka = s.GetKeepLatest(), s.GetKafkaSettings()
+	j.KeepLatest, j.KeepsWhenFull, j.Kafka = s.GetKeepLatest(), s.GetKeepsWhenFull(), s.GetKafkaSettings()
 	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
 }
 

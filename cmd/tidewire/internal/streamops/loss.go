@@ -37,9 +37,9 @@ func ArchivedText(st *adminv1.Stream) string {
 	case st.GetTiering() == nil:
 		return ""
 	case bytes == 0: // the store or a partition may not have answered
-		return " on disk, and what it has in the object store"
+		return " on disk, and what it has in object storage"
 	}
-	return " on disk and " + prose.Size(bytes) + " in the object store"
+	return " on disk and " + prose.Size(bytes) + " in object storage"
 }
 
 // RemovedRecords says what happens to the records of a stream that is deleted.
@@ -49,7 +49,7 @@ func RemovedRecords(st *client.Stream, archived string, purge bool) string {
 		how = "permanently removed now"
 	}
 	if UnknownPartitions(st) > 0 {
-		return fmt.Sprintf("Its records, whose number is not known at present, will be %s.", how)
+		return fmt.Sprintf("Its records, whose number is currently unknown, will be %s.", how)
 	}
 	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
 }

@@ -1,6 +1,7 @@
 package streamops
 
 import (
+	"fmt"
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -8,14 +9,19 @@ import (
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
-// KeepsOf is what a stream keeps, in words.
-func KeepsOf(st *client.Stream, latest uint32) string {
-	if latest == 0 {
+// KeepsOf describes a stream's retention. latest and keepsWhenFull are KeepLatest and KeepsWhenFull of the admin API.
+func KeepsOf(st *client.Stream, latest uint32, keepsWhenFull bool) string {
+	if latest == 0 && !keepsWhenFull {
 		return keeps(st)
 	}
-	text := impact.NewestOfKey(latest)
-	if st.MaxAge > 0 {
-		text = keeps(&client.Stream{MaxAge: st.MaxAge}) + ", and of these only " + text
+	text, atLimit := keeps(&client.Stream{MaxAge: st.MaxAge}), ", also beyond its limit of %s a partition"
+	switch {
+	case latest == 0:
+		atLimit = " (discard: new refuses NATS publishes at %s)"
+	case st.MaxAge > 0:
+		text += ", and of these only " + impact.NewestOfKey(latest)
+	default:
+		text = impact.NewestOfKey(latest)
 	}
 	var limits []string
 	if st.MaxBytes > 0 {
@@ -25,14 +31,14 @@ func KeepsOf(st *client.Stream, latest uint32) string {
 		limits = append(limits, prose.Plural(st.MaxRecords, "record"))
 	}
 	if len(limits) > 0 {
-		text += ", also beyond its limit of " + strings.Join(limits, " or ") + " a partition"
+		text += fmt.Sprintf(atLimit, strings.Join(limits, " or "))
 	}
 	return text
 }
 
 // UntilFinished follows KeepsOf. policy is RemovesFinished of the admin API.
 func UntilFinished(policy string) string {
-	return map[string]string{"workqueue": ", until a consumer has finished it", "interest": ", until all its consumers have finished it"}[policy]
+	return map[string]string{"workqueue": ", until a consumer has acked it", "interest": ", until all its consumers have acked it"}[policy]
 }
 
 // keeps is a stream's retention in words.

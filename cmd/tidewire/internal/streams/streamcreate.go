@@ -35,16 +35,16 @@ If the stream exists and has the same configuration, the command succeeds.
 --replicas nodes store each partition. A majority of them (2 of 3, 1 of 1) must be up to
 publish, and must fsync a record before the node acknowledges it.
 
-Without limits, a stream keeps everything. Retention deletes whole segments, the oldest
+Without limits, a stream keeps everything. Retention deletes entire segments, the oldest
 first. It deletes a segment if every record in it is older than --max-age, or if the
 partition still keeps at least its newest --max-bytes or --max-records without it.
 
-With --keep-latest, the stream keeps only the newest records of each key, for example the
-current state of each user. The key of a record without a key is its subject.
+With --keep-latest, the stream is compacted: it keeps only the newest records of each key, for
+example the current state of each user. The key of a record without a key is its subject.
 --max-bytes and --max-records never delete these records, so the stream can exceed them.
 
-With --tier-after or --tier-bytes, old records move to the object store that the nodes have
-in their setting tiering.store. Clients read them as before, and the limits count them.`,
+With --tier-after or --tier-bytes, old records move to tiered storage: the object storage that
+the node setting tiering.store names. Clients read them as before, and the limits count them.`,
 		Example: `  tidewire stream create orders
   tidewire stream create shop --subject 'orders.>' --subject 'returns.>' --partitions 4
   tidewire stream create logs --max-age 7d --max-bytes 10GiB
@@ -90,7 +90,7 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 				return v.Print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
 					fmt.Fprintf(a.Out, "stream %s %scaptures %s in %s and keeps %s\n", st.Name, there, strings.Join(st.Subjects, " and "),
-						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest)+settingsText(&j))
+						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest, j.KeepsWhenFull)+settingsText(&j))
 				})
 			})
 		},

@@ -36,7 +36,7 @@ A lower limit permanently deletes the records beyond it. Before that, the comman
 estimates how many records would be deleted, and asks.
 
 With --remove-subject, the stream takes no more records of that filter, and another stream
-can capture it. The records that are stored stay, and so do the rights that they need.
+can capture it. The records that are stored stay, and so do the permissions that they need.
 
 With --seal, the stream takes no more records, and its subjects and limits cannot change any
 more. This cannot be undone. Retention deletes nothing, but the stream can be deleted.
@@ -50,8 +50,8 @@ its old and new records are then in two partitions, and a reader can get the new
 Within a partition, the order is kept. So add partitions while readers have nothing left to
 read, or if the order of a key across the change does not matter.
 
-With --tier-after or --tier-bytes, old records move to the object store of the nodes; none
-for both ends that.`,
+With --tier-after or --tier-bytes, old records move to tiered storage; none
+for both turns that off.`,
 		Example: "  tidewire stream edit orders --max-age 30d\n  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'\n" +
 			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
 		Args: cobra.ExactArgs(1),
@@ -135,7 +135,7 @@ for both ends that.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest)+streamops.UntilFinished(now.RemovesFinished),
+				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull)+streamops.UntilFinished(now.RemovesFinished),
 					settingsText(&j))
 				if now.Sealed {
 					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")
@@ -148,7 +148,7 @@ for both ends that.`,
 	settings = addSettingFlags(c, false)
 	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
 	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
-	f.BoolVar(&spread.noWait, "no-wait", false, "do not wait until the replicas are copied: the cluster goes on by itself")
+	f.BoolVar(&spread.noWait, "no-wait", false, "do not wait until the replicas are copied: the cluster continues by itself")
 	a.ProgressFlags(c)
 	yes.Flag(c)
 	cn.CompleteStreams(c)

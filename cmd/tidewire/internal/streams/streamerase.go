@@ -33,7 +33,7 @@ type erasure struct {
 
 func (e *erasure) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&e.subject, "subject", "", "only erase records whose subject fits `FILTER`")
+	f.StringVar(&e.subject, "subject", "", "only erase records whose subject matches `FILTER`")
 	f.StringVar(&e.key, "key", "", "only erase records with this `KEY`")
 	f.StringVar(&e.before, "before", "", "only erase records before `WHERE`: an offset, a time, an age, or next for all")
 	f.Uint64Var(&e.partition, "partition", 0, "only erase records of partition `N`")
@@ -96,7 +96,7 @@ func shortened(key string) string {
 func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text string, err error) {
 	at, err := cli.ParseFrom(e.before, time.Now())
 	if err != nil {
-		return "", errors.New(strings.NewReplacer("--from", "--before", "a position to start from: give first, last, next,", "a place: give next,").Replace(err.Error()))
+		return "", errors.New(strings.NewReplacer("--from", "--before", "a starting point: give first, last, next,", "a place: give next,").Replace(err.Error()))
 	}
 	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
 	case number == nil && at.Year && a.Width > 0:
@@ -152,7 +152,7 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 		})
 	}
 	if out.Records > 0 || out.AtLeast {
-		question := fmt.Sprintf("Erase %s of stream %s (%s)? Nobody can bring them back.", out.text(), stream, words)
+		question := fmt.Sprintf("Erase %s of stream %s (%s)? This cannot be undone.", out.text(), stream, words)
 		if err := cn.Confirm(c, stream, question, yes); err != nil {
 			return err
 		}
@@ -161,6 +161,9 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 	defer stop()
 	failed = "the erasure in stream " + stream + " may have begun" // the answer may be lost, and other partitions may have taken it
 	if err := call(false); err != nil {
+		if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(uint16(wire.CodeUnknownOutcome)) {
+			p.Todo = "run the same command again: it erases the matching records that remain"
+		}
 		return err
 	}
 	if err := awaitErasure(ctx, cn, stream, r.RequestId); err != nil {
@@ -198,7 +201,7 @@ func awaitErasure(ctx context.Context, cn *cli.Connection, stream, id string) er
 		case err == nil && next.over():
 			return nil
 		case ctx.Err() != nil:
-			return &problem.Error{ID: explain.NotErased, What: "interrupted: the nodes go on erasing the records of stream " + stream, Code: problem.ExitInterrupted,
+			return &problem.Error{ID: explain.NotErased, What: "interrupted: the nodes continue erasing the records of stream " + stream, Code: problem.ExitInterrupted,
 				Todo: "to see whether all are gone, run the same command again"}
 		case err == nil && next.moves(&now):
 			went = time.Now()

@@ -46,12 +46,12 @@ func streamPurgeCommand(a *cli.App) *cobra.Command {
 refuses a stream that is not deleted; tidewire stream rm NAME --purge deletes and purges.
 Confirm with the stream's name, typed or as --yes=NAME, also if you give --id.
 
-With --subject, --key or --before, permanently erase single records of a stream that is in
-use. A record goes if all these flags fit it. The command first shows how many records that
-are. Then it waits until no replica has them on its disk any more. If a node is down, the
-command names it, and the node erases the records when it is back. What is published after
-the command has begun stays. The command names the dead letters, mirrors and backups that may
-still have a copy.`,
+With --subject, --key or --before, permanently erase single records of a stream that is in use. A
+record is erased if it matches all these flags. The command first shows how many records match.
+Then it waits until no replica has them on its disk any more. If a node is down, the command
+names it, and the node erases the records when it is back. Records published after the command
+begins are kept. The command names the dead letters, mirrors and backups that may still have a
+copy.`,
 		Example: "  tidewire stream purge orders\n  tidewire stream purge --id 7 --yes\n" +
 			"  tidewire stream purge users --key 4711 --dry-run\n  tidewire stream purge logs --subject 'logs.debug.>' --before 7d",
 		Args: cobra.MaximumNArgs(1),

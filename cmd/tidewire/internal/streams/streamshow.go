@@ -87,7 +87,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
-		{"keeps", streamops.KeepsOf(st, j.KeepLatest) + streamops.UntilFinished(j.Finished)},
+		{"keeps", streamops.KeepsOf(st, j.KeepLatest, j.KeepsWhenFull) + streamops.UntilFinished(j.Finished)},
 		{"records", recordsOf(st)},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
@@ -106,7 +106,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		facts = append(facts, []string{"restoring", "from a backup; it takes no new records until that is done"})
 	}
 	if j.Tiering != nil {
-		facts = append(facts, []string{"object store", prose.Size(j.Archived) + tierText(j.Tiering, "; ")})
+		facts = append(facts, []string{"object storage", prose.Size(j.Archived) + tierText(j.Tiering, "; ")})
 	}
 	if text := j.ErasingText(); text != "" {
 		facts = append(facts, []string{"erasing", text})
@@ -158,9 +158,9 @@ func tierText(t *adminv1.Tiering, separator string) string {
 	case t == nil:
 		return ""
 	case len(when) == 0:
-		return separator + "no more records move to the object store"
+		return separator + "no more records move to object storage"
 	}
-	return separator + "old records move to the object store " + strings.Join(when, ", or ")
+	return separator + "old records move to object storage " + strings.Join(when, ", or ")
 }
 
 // settingsText ends the sentence about a new or changed stream.

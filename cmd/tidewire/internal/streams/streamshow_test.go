@@ -1,13 +1,25 @@
 package streams
 
 import (
+	"strings"
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
+
+// A full stream with discard: new keeps its oldest records, not its newest.
+func TestShowDiscardNew(t *testing.T) {
+	s := &adminv1.Stream{Name: "jobs", Replicas: 1, KeepsWhenFull: true, Retention: &adminv1.Retention{MaxRecords: 10}}
+	st, j := streamops.FromAdmin(s), streamops.AdminJSON(s)
+	const want = "everything (discard: new refuses NATS publishes at 10 records)"
+	if got := printed(func(a *cli.App) { showStream(a, &st, &j, false) }); !strings.Contains(got, want) {
+		t.Errorf("want %q in:\n%s", want, got)
+	}
+}
 
 // A stream with several replicas shows where they are and what they lack.
 func TestShowReplicas(t *testing.T) {
