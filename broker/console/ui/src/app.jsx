@@ -29,7 +29,7 @@ const sections = [
   { page: 'consumers', label: 'Consumers', View: Consumers },
   { page: 'publish', label: 'Publish', View: Publish },
   { page: 'clients', label: 'Clients', View: Clients },
-  { page: 'stores', label: 'Stores', View: Stores },
+  { page: 'stores', label: 'KV buckets', View: Stores },
 ]
 const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer },
   { page: 'client', section: 'clients', View: Client }, { page: 'store', section: 'stores', View: Store },

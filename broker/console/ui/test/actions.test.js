@@ -45,7 +45,7 @@ test('records', async (t) => {
     assert.equal(lines(node.sh(await shownCommand(page), { shown: true })).length, 122)
     await field(page, 'Time').fill('2999-01-02T04:04:05')
     await click(page, 'Search')
-    await page.getByText('No record fits.').waitFor()
+    await page.getByText('No record matches.').waitFor()
     assert.match(await shownCommand(page), /--from 2999-01-02T03:04:05.000Z/)
   })
 

@@ -95,7 +95,7 @@ test('three nodes', async (t) => {
       printf '\\000\\001' | tidewire kv put users "$(printf '\\377\\376')" -
       seq 100 219 | jq -c '{subject: "users", key: "user-\\(.)", value: "x"}' | tidewire pub --from-json`)
     const page = await open(t, node, 'stores')
-    assert.deepEqual(await column(page, 'Stores', 'Name', 1), ['users'])
+    assert.deepEqual(await column(page, 'KV buckets', 'Name', 1), ['users'])
     await page.getByRole('link', { name: 'users' }).click()
     assert.deepEqual((await column(page, 'Keys', 'Key', 100)).slice(0, 5), ['4711', html, `${long.slice(0, 256)}…`, 'hex ff fe', 'user-100'])
     await inspect(page, 'desk-keys')
@@ -156,11 +156,11 @@ test('three nodes', async (t) => {
     assert.match(node.sh(line, { shown: true }), /already exists: it captures shop.> and returns.> in 2 partitions on 3 nodes each and keeps at least the last 7d/)
 
     await page.goto(`${node.url}#/stores`)
-    await page.getByRole('link', { name: 'New store' }).click()
+    await page.getByRole('link', { name: 'New bucket' }).click()
     await fill({ 'Name': 'prices', 'Values of each key': '5' })
     await click(page, 'Create')
     await page.getByRole('link', { name: 'Browse keys' }).click()
-    await page.getByText('No key fits.').waitFor()
+    await page.getByText('No key matches.').waitFor()
     assert.equal(show('prices').keep_latest, 5)
   })
 

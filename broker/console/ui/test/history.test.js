@@ -32,7 +32,7 @@ test('a page that opens later shows what happened before', async (t) => {
 
   for (const [place, title, earlier] of [['overview', 'Records', /in [1-9]/], ['nodes', 'Records in', /node \d [1-9]/],
     ['overview', 'Ack latency', /p50 \d.*p99 \d/], ['nodes', 'Fsync latency, p99', /node \d \d/],
-    ['stream?name=orders', 'Records', /in [1-9]/], ['consumer?name=billing', 'Lag', /records left 5K/]]) {
+    ['stream?name=orders', 'Records', /in [1-9]/], ['consumer?name=billing', 'Lag', /records 5K/]]) {
     const page = await open(t, node, place)
     const chart = page.getByRole('figure').filter({ has: page.getByText(title, { exact: true }) })
     await page.getByRole('figure').getByText(/ 0(\/s)?$/).first().waitFor() // nothing happens at present

@@ -15,7 +15,7 @@ test('a cluster', async (t) => {
   const places = {
     'overview': 'Overview', 'nodes': 'Nodes', 'streams': 'Streams', 'stream?name=orders': 'Stream orders', 'records?stream=orders': 'Records',
     'consumers': 'Consumers', 'consumer?name=billing': 'Consumer billing', 'consumer?name=indexers': 'Consumer indexers', 'publish?subject=orders.new': 'Publish',
-    'stores': 'Stores', 'store?name=users': 'Store users', 'edit-stream?name=orders': 'Edit stream orders', 'new-stream': 'New stream',
+    'stores': 'KV buckets', 'store?name=users': 'KV bucket users', 'edit-stream?name=orders': 'Edit stream orders', 'new-stream': 'New stream',
   }
 
   for (const [device, options] of [['desk', {}], ['phone', phone]]) {
@@ -37,7 +37,7 @@ test('a cluster', async (t) => {
     await records.getByText('in 0/s').waitFor()
     node.sh('for i in 1 2 3 4 5 6; do seq 1 1000 | tidewire pub orders.eu.new - --key customer-$i; done')
     await records.getByText(/in [1-9]/).waitFor()
-    await page.getByText('Consumer billing is stuck: no program takes its records.').waitFor()
+    await page.getByText('Consumer billing is stuck: no client reads its records.').waitFor()
     assert.equal(await page.getByText('Nobody reads stream orders').count(), 0)
   })
 
@@ -83,7 +83,7 @@ test('the overview shows forecasts', async (t) => {
   await page.getByText('learned: peak of 10.5 MiB/s').waitFor()
   await inspect(page, 'forecasts')
 
-  const chart = page.getByRole('figure').filter({ hasText: 'Node 1 stores' })
+  const chart = page.getByRole('figure').filter({ hasText: 'Node 1 writes' })
   const { width } = await chart.locator('.u-over').boundingBox()
   for (const [part, caption] of [[0.1, /measured \d/], [0.75, /expected 10.\d MiB\/s.* to 13.\d MiB\/s/]]) {
     await chart.locator('.u-over').hover({ position: { x: part * width, y: 20 } })
@@ -110,7 +110,7 @@ test('the overview shows the forecast for the cluster', async (t) => {
   await page.locator('.answers').waitFor()
   assert.deepEqual((await page.locator('.answers dd').allTextContents()).map((text) => text.replace(/\d\d:\d\d/, 'TIME')), [
     'in 18 h orders/2 and 4 others, without node 3, 1. Early: in 16 h. Late: not within a week.',
-    'in 3 days mail finishes 20/s, and needs 350/s.',
+    'in 3 days mail processes 20/s, and needs 350/s.',
     'not proven Node 2 expects 2 MiB/s at TIME, and has stored 1 MiB/s without trouble.',
     'add 2 nodes, or keep the records of orders for 3 days, or add 8 GiB to the disk of node 1',
     'node 3',

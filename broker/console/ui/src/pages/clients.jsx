@@ -15,7 +15,7 @@ const whyUnlisted = (u) => `Node ${u.node} ${u.outdated ? 'runs an older version
 const columns = [
   { title: 'Client', sort: (c) => c.id, cell: (c) => <a href={href('client', { name: c.id })}>{c.id}</a> },
   { title: 'Who', sort: who, cell: who },
-  { title: 'Door', class: 'minor', sort: (c) => c.door, cell: (c) => c.door },
+  { title: 'Protocol', class: 'minor', sort: (c) => c.door, cell: (c) => c.door },
   { title: 'Name', class: 'minor grow', sort: (c) => c.name, cell: (c) => <bdi>{c.name}</bdi> },
   numbers('Publishes', (c) => c.published.recordRate, rate),
   numbers('Bytes in', (c) => c.published.byteRate, sizeRate, 'minor'),
@@ -30,13 +30,13 @@ export function Clients() {
   const fits = (c) => [c.id, c.user, c.address, c.door, c.name].some((field) => field.toLowerCase().includes(text.trim().toLowerCase()))
   return (
     <Page title="Clients">
-      <div class="fields"><Field label="Find by id, user, address, door or name" type="search" value={text} onValue={setText} /></div>
+      <div class="fields"><Field label="Find by id, user, address, protocol or name" type="search" value={text} onValue={setText} /></div>
       <Loaded from={all}>
         {({ clients, unlisted }) => (
           <>
             {unlisted.map((u) => <p class="notice warning">{whyUnlisted(u)}, so its clients are missing.</p>)}
             <Table label="Clients" columns={columns} rows={clients.filter(fits)} id={(c) => c.id}
-              empty={clients.length ? 'No client fits.' : 'No client is connected. The console and callers of the admin API are not listed.'} />
+              empty={clients.length ? 'No client matches.' : 'No client is connected. The console and callers of the admin API are not listed.'} />
           </>
         )}
       </Loaded>
@@ -66,7 +66,7 @@ export function Client({ params: { name: id = '' } }) {
             <div class="card">
               <Facts of={[
                 ['Node', c.node],
-                ['Door', c.door],
+                ['Protocol', c.door],
                 ['Address', c.address],
                 ['User', c.user ? `${c.user}, by ${c.method} ${c.tokenId}` : 'anonymous'],
                 c.name && ['Name', <bdi>{c.name}</bdi>],
@@ -97,7 +97,7 @@ function Disconnect({ id, action }) {
   useEffect(() => void (gone && outcome.current.focus()), [gone]) // the button that had the focus is gone
   return (
     <div class="card">
-      <p>Most clients connect again at once by themselves. To keep one out, revoke its token or deny it its rights.</p>
+      <p>Most clients reconnect at once. To keep one out, revoke its token or deny its permissions.</p>
       <Failure error={action.error} />
       <div role="status" ref={outcome} tabIndex={-1}>
         {gone && <p class="notice good">The client is disconnected. <a href={href('clients')}>Show all clients</a></p>}

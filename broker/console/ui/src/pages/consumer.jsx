@@ -3,7 +3,7 @@ import { age, compact, count, counted, foretold, span, until } from '../format.j
 import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
-import { lagColumns } from '../parts/consumertable.jsx'
+import { kindOf, lagColumns } from '../parts/consumertable.jsx'
 import { DeadLetters } from '../parts/deadletters.jsx'
 import { Findings, useTroubles } from '../parts/findings.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
@@ -18,7 +18,7 @@ const place = {
   title: 'Partition',
   cell: (p) => <a href={href('records', { stream: p.stream, partition: p.partition, from: 'offset', offset: p.position })}>{p.stream}/{p.partition}</a>,
 }
-const progress = [place, numbers('Position', (p) => p.position, count), ...lagColumns]
+const progress = [place, numbers('Committed offset', (p) => p.position, count), ...lagColumns]
 const owner = {
   title: 'Member',
   cell: (p) => <>{p.owner || '–'} {parseFloat(p.stalled) >= hangs && <Badge level="warning">no progress for {span(parseFloat(p.stalled))}</Badge>}</>,
@@ -47,11 +47,11 @@ export function Consumer({ params: { name = '' }, pulses }) {
             <div class="charts">
               <div class="card">
                 <Facts of={[
-                  ['Kind', c.kind],
+                  ['Kind', kindOf(c)],
                   ['Subjects', <code>{c.filters.join(' ')}</code>],
                   ['Members', c.members.join(', ') || 'none'],
                   ['Lag', `${c.lag?.atMost ? 'up to ' : ''}${counted(c.lag?.records ?? 0, 'record')}`],
-                  c.lag?.oldest && ['Behind by', age(c.lag.oldest)],
+                  c.lag?.oldest && ['Oldest', age(c.lag.oldest)],
                   c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
                   c.lost > 0 && ['Lost to retention', count(c.lost)],
                   c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
@@ -63,7 +63,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   c.expire && ['Forgotten after', `${span(parseFloat(c.expire))} without members`],
                 ]} />
               </div>
-              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records left', values: looks.map((l) => l.value ?? null) }]} />
+              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records', values: looks.map((l) => l.value ?? null) }]} />
             </div>
             <Section title="Partitions">
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty="No partition answers." />

@@ -15,7 +15,7 @@ export function Consumers() {
       <Loaded from={all}>
         {({ consumers, unanswered }) => (
           <ConsumerTable consumers={consumers.filter(fits)} unanswered={unanswered}
-            empty={consumers.length ? 'No consumer fits.' : <>There is no consumer that you may see. A program creates one when it reads under a name, as <code>tidewire sub --as NAME</code> does.</>} />
+            empty={consumers.length ? 'No consumer matches.' : <>There is no consumer that you may see. A client creates one when it reads under a name, as <code>tidewire sub --as NAME</code> does.</>} />
         )}
       </Loaded>
       <Command verb="consumer ls" />

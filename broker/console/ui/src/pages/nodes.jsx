@@ -38,7 +38,7 @@ const nodeColumns = (nodes) => [
   { title: 'In the catalog', class: 'minor', cell: (n) => n.role },
   numbers('Replicas', (n) => n.partitions, count),
   numbers('Leads', (n) => n.leads, count),
-  numbers('Records behind', (n) => n.lag, count),
+  numbers('Replica lag', (n) => n.lag, count),
   { title: 'Version', class: 'minor', cell: (n) => n.version || '–' },
 ]
 

@@ -31,11 +31,11 @@ const storeColumns = [
 export function Stores() {
   const all = usePoll(async (signal) => (await listStreams({ showPartitions: true }, signal)).filter(isStore), 'stores', 5000)
   return (
-    <Page title="Stores" actions={<a class="button primary" href={href('new-stream', { kind: 'store' })}>New store</a>}>
+    <Page title="KV buckets" actions={<a class="button primary" href={href('new-stream', { kind: 'store' })}>New bucket</a>}>
       <Loaded from={all}>
         {(stores) => (
           <>
-            <Table label="Stores" columns={storeColumns} rows={stores} id={(s) => s.id} empty="There is no key-value store that you may see. This command creates one:" />
+            <Table label="KV buckets" columns={storeColumns} rows={stores} id={(s) => s.id} empty="There is no KV bucket that you may see. This command creates one:" />
             {stores.length ? <Command verb="stream ls" /> : <Command verb="kv create" args={['users']} />}
           </>
         )}
@@ -58,7 +58,7 @@ export function Store({ params }) {
     if (location.hash === before) setAsked(asked + 1)
   }
   return (
-    <Page kind="Store" title={form.name} actions={<a class="button" href={href('stream', { name: form.name })}>Show the stream</a>}>
+    <Page kind="KV bucket" title={form.name} actions={<a class="button" href={href('stream', { name: form.name })}>Show the stream</a>}>
       <form class="fields card" onSubmit={submit(search)}>
         <Field label="Key begins with" placeholder="anything" {...field('prefix')} />
         <Field label="Partition" placeholder="all" inputMode="numeric" pattern="[0-9]{1,9}" {...field('partition')} />

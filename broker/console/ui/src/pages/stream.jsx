@@ -13,7 +13,7 @@ import { isStore } from './stores.jsx'
 
 function replica(r) {
   if (!r.reachable) return <Badge level="problem">node {r.node} does not answer</Badge>
-  return <Badge level={r.role === 'leader' ? 'good' : ''}>node {r.node} {r.role}{r.lag > 0 && `, ${count(r.lag)} behind`}</Badge>
+  return <Badge level={r.role === 'leader' ? 'good' : ''}>node {r.node} {r.role}{r.lag > 0 && `, lag ${count(r.lag)}`}</Badge>
 }
 
 const columns = (stream) => [
@@ -64,7 +64,7 @@ export function Stream({ params: { name = '' } }) {
                   ['Subjects', <code>{stream.subjects.join(' ')}</code>],
                   ['Records', count(look.records)],
                   ['Size', size(look.bytes)],
-                  stream.tiering && ['In the object store', size(look.archived)],
+                  stream.tiering && ['In object storage', size(look.archived)],
                   ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
                   ['Keeps', keeps(stream)],
                   ['Created', clock(stream.createTime).slice(0, 16)],

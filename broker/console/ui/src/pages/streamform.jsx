@@ -79,7 +79,7 @@ function Form({ stream, etag, saved, first, reload }) {
     onValue: (text) => type(key, text),
     readOnly: action.busy,
     error: problems[key],
-    hint: !creating && key in changes ? `${hint} At present: ${saved[key] || 'no limit'}.` : hint,
+    hint: !creating && key in changes ? `${hint} Currently: ${saved[key] || 'no limit'}.` : hint,
   })
   const [store, setStore] = useState(Boolean(first.keepLatest || saved.keepLatest))
   const choose = (kind) => {
@@ -95,10 +95,10 @@ function Form({ stream, etag, saved, first, reload }) {
           {creating && <Field label="Name" placeholder="orders" required value={newName} readOnly={action.busy} error={problems.name} onValue={(text) => { setName(text); forget() }} />}
           <Field as="select" label="Kind" hint="It cannot change later." disabled={!creating || action.busy} value={store ? 'store' : 'log'} onValue={choose}>
             <option value="log">a log of all records</option>
-            <option value="store">a key-value store</option>
+            <option value="store">a KV bucket</option>
           </Field>
-          {store && <Field label="Values of each key" required {...field('keepLatest', 'The store keeps the newest ones, at most 64.')} />}
-          <Field label="Subjects" wide placeholder={creating ? `${name || 'NAME'} ${name || 'NAME'}.>` : ''} {...field('subjects', `Filters with blanks between them. They may have * and >.${store ? ' A store needs its own name among them.' : ''}`)} />
+          {store && <Field label="Values of each key" required {...field('keepLatest', 'The bucket keeps the newest ones, at most 64.')} />}
+          <Field label="Subjects" wide placeholder={creating ? `${name || 'NAME'} ${name || 'NAME'}.>` : ''} {...field('subjects', `Filters with blanks between them. They may have * and >.${store ? ' A bucket needs its own name among them.' : ''}`)} />
           <Field label="Partitions" placeholder={creating ? '1' : ''} {...field('partitions', store ? 'Their number cannot change later.' : 'Their number can only grow.')} />
           <Field label="Replicas" placeholder={creating ? '3, or all nodes if fewer' : ''} {...field('replicas', 'The number of nodes that store each partition.')} />
         </div>

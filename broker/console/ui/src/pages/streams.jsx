@@ -49,7 +49,7 @@ export function Streams() {
       <Loaded from={all}>
         {(streams) => (
           <>
-            <Table label="Streams" columns={columns} rows={rows} id={(s) => s.id} empty={streams.length ? 'No stream fits.' : 'There is no stream that you may see. This command creates one:'} />
+            <Table label="Streams" columns={columns} rows={rows} id={(s) => s.id} empty={streams.length ? 'No stream matches.' : 'There is no stream that you may see. This command creates one:'} />
             {streams.length ? <Command verb="stream ls" /> : <Command verb="stream create" args={['orders']} />}
           </>
         )}

@@ -48,7 +48,7 @@ function loss(first, needed) {
   return (
     <>
       <Badge level={first.losesTime ? 'problem' : 'warning'}>{first.losesTime ? foretold(first.losesTime) : 'possibly'}</Badge>{' '}
-      <a href={href('consumer', { name: first.consumer })}>{first.consumer}</a> finishes {rate(first.speed)},
+      <a href={href('consumer', { name: first.consumer })}>{first.consumer}</a> processes {rate(first.speed)},
       and {needed > 0 ? `needs ${rate(needed)}` : 'no speed is enough'}.
     </>
   )
@@ -62,7 +62,7 @@ function peak(nodes) {
   return (
     <>
       <Badge level={fits ? 'good' : 'warning'}>{fits ? 'fits' : 'not proven'}</Badge> Node {worst.forecast.node} expects {sizeRate(expected)}{' '}
-      {byPresentRate(worst.forecast.stored) ? 'if the present rate goes on' : `at ${clock(time).slice(11, 16)}`}, and has stored {sizeRate(proven)} without trouble.
+      {byPresentRate(worst.forecast.stored) ? 'if the present rate continues' : `at ${clock(time).slice(11, 16)}`}, and has stored {sizeRate(proven)} without trouble.
     </>
   )
 }

@@ -4,11 +4,13 @@ import { useTroubles } from './findings.jsx'
 import { Badge } from './page.jsx'
 import { Table, numbers } from './table.jsx'
 
+export const kindOf = ({ kind }) => (kind === 'positions' ? 'consumer group' : kind)
+
 // lagColumns are for rows with a lag: consumers, or their partitions.
 export const lagColumns = [
   { ...numbers('Lag', (c) => c.lag?.records, count), cell: (c) => `${c.lag?.atMost ? '≤ ' : ''}${count(c.lag?.records ?? 0)}` },
-  numbers('Behind by', (c) => (c.lag?.oldest ? -until(c.lag.oldest) : null), span),
-  numbers('Size left', (c) => c.lag?.bytes, size, 'minor'),
+  numbers('Oldest', (c) => (c.lag?.oldest ? -until(c.lag.oldest) : null), span),
+  numbers('Lag size', (c) => c.lag?.bytes, size, 'minor'),
 ]
 
 // rank puts problems first, then warnings.
@@ -33,7 +35,7 @@ const columns = [
   { title: 'Trouble', class: 'grow trouble', sort: rank, cell: trouble },
   ...lagColumns,
   { ...numbers('Members', (c) => c.members.length, count), cell: (c) => c.members.length || 'none' },
-  { title: 'Kind', class: 'minor', sort: (c) => c.kind, cell: (c) => c.kind },
+  { title: 'Kind', class: 'minor', sort: kindOf, cell: kindOf },
   { title: 'Subjects', class: 'minor cut', cell: (c) => <code>{c.filters.join(' ')}</code> },
 ]
 

@@ -26,7 +26,7 @@ export function DeadLetters({ queue, subject }) {
   const found = useHits('ListDeadLetters', () => ({ request: { queue, subject } }))
   const columns = [
     { title: 'Letter', class: 'number', cell: ({ record }) => <button class="link" onClick={() => setOpen(record)}>{record.partition}/{record.offset}</button> },
-    { title: 'Given up', class: 'minor', cell: ({ record }) => clock(record.storedTime).slice(0, 19) },
+    { title: 'Dead-lettered', class: 'minor', cell: ({ record }) => clock(record.storedTime).slice(0, 19) },
     { title: 'Reason', class: 'minor cut', cell: reason },
     { title: 'Deliveries', class: 'number', cell: (hit) => said(hit, 'Deliveries') },
     { title: 'Subject', class: 'minor cut', cell: (hit) => <code>{said(hit, 'Subject')}</code> },

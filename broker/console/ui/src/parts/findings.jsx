@@ -34,7 +34,7 @@ export function Findings({ all, here }) {
           <li class={level}>
             <Badge level={level}>{level}</Badge>
             <div>
-              <p><strong>{what}</strong> {!here && <a href={linkTo(about)}>Look closer</a>}</p>
+              <p><strong>{what}</strong> {!here && <a href={linkTo(about)}>Details</a>}</p>
               {why && <p>{why}</p>}
               {remedies.map(({ text, command }) => (
                 <div class="remedy">

@@ -18,7 +18,7 @@ const consumerColumns = [
   { title: 'Consumer', cell: (c) => <a href={href('consumer', { name: c.consumer })}>{c.consumer}</a> },
   { title: 'Stream', class: 'minor', cell: (c) => c.stream },
   { title: 'Node', class: 'minor', cell: (c) => c.node },
-  numbers('Left', (c) => c.leftRecords, count),
+  numbers('Lag', (c) => c.leftRecords, count),
   numbers('Speed', (c) => c.speed, rate, 'minor'),
   { title: 'Caught up', cell: (c) => foretold(c.caughtUpTime) },
   { title: 'Loses records', cell: (c) => foretold(c.losesTime) },
@@ -51,7 +51,7 @@ function Stored({ node, stored }) {
   const values = (name) => points.map((p) => p[name] ?? null)
   const { value, time } = peak(stored)
   return (
-    <Chart title={`Node ${node} stores`} times={values('time')} format={sizeRate}
+    <Chart title={`Node ${node} writes`} times={values('time')} format={sizeRate}
       lines={[{ label: 'measured', values: values('measured') }, { label: 'expected', values: values('mean') }]}
       range={{ label: '90% range', low: values('low'), high: values('high') }}>
       <small class="basis">

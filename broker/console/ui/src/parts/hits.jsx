@@ -41,7 +41,7 @@ export function Hits({ found: { hits, goOn, unfinished }, label, noun, order, co
       </div>
       <Failure error={more.error} />
       <Table label={label} columns={columns} rows={hits} id={({ record }) => `${record.partition}/${record.offset}`}
-        empty={unfinished ? `No ${noun} fits in the part that was searched so far.` : `No ${noun} fits.`} />
+        empty={unfinished ? `No ${noun} matches in the part that was searched so far.` : `No ${noun} matches.`} />
     </>
   )
 }

@@ -12,7 +12,7 @@ import { Table } from './table.jsx'
 
 export const valueCell = (entry) => (entry.deleted ? <Badge>deleted</Badge> : <Preview {...entry} />)
 
-// KeyDialog shows the present value and the history of the key of a record. If the record has only the beginning of the key, cut is true.
+// KeyDialog shows the current value and the history of the key of a record. If the record has only the beginning of the key, cut is true.
 export function KeyDialog({ record, cut, onClose }) {
   const { server } = useContext(Session)
   const { stream } = record
@@ -43,11 +43,11 @@ export function KeyDialog({ record, cut, onClose }) {
               {isOlder ? <Loaded from={older}>{(r) => value(r.value, r.offset)}</Loaded> : entry && value(entry.value, entry.revision)}
               <Facts of={[
                 ['Key', <code>{brief(key)}</code>],
-                shown && ['Revision', <span role="status">{shown.revision} {isOlder && <Badge level="warning">not the present value</Badge>}</span>],
+                shown && ['Revision', <span role="status">{shown.revision} {isOlder && <Badge level="warning">not the current value</Badge>}</span>],
                 shown && ['Changed', clock(shown.time)],
               ]} />
               <h3>History</h3>
-              <Table label="History" columns={columns} rows={history} id={(e) => e.revision} empty="The store has no values of this key." />
+              <Table label="History" columns={columns} rows={history} id={(e) => e.revision} empty="The bucket has no values of this key." />
               {line && <Command line={line} />}
             </>
           )
