@@ -4,8 +4,11 @@ package test
 
 import (
 	"bufio"
+	"bytes"
+	"errors"
 	"fmt"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -134,6 +137,74 @@ func TestPythonExamples(t *testing.T) {
 		}
 		fetchLines(t, c, "killed", lines, 0)
 	})
+}
+
+func TestPythonTypes(t *testing.T) {
+	const dir = "docs/examples/python/"
+	harness.Command{Args: []string{"mypy", "--config-file", dir + "mypy.ini", dir + "tidewire_producer.py"}}.Run(t)
+}
+
+// The producer is given only the leader's address, and the leader dies for good while records are in flight.
+func TestPythonFailover(t *testing.T) {
+	nodes, lines, ctx := harness.NewCluster(t, harness.ClusterConfig{}), harness.Lines(t, 20_000), harness.Context(t)
+	nodes.Tidewire("cluster", "status", "--wait", "30s")
+	nodes.Tidewire("stream", "create", "orders")
+	nodes.Tidewire("cluster", "transfer", "orders", "0", "--to", "1")
+	cmd := exec.CommandContext(ctx, "python3", "-B", "../docs/examples/python/tidewire_producer.py", "--subject", "orders", "--server", nodes.Nodes[0].Address())
+	var said strings.Builder
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(cmd.Environ(), "TIDEWIRE_CERTS="+harness.Certificates(t)), &said, &said
+	in, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	for i := 0; i < len(lines) && err == nil; i++ {
+		if i == len(lines)/2 { // more than the pipe and the producer's queue hold
+			nodes.Nodes[0].Kill()
+		}
+		_, err = fmt.Fprintf(in, "%s\n", lines[i])
+	}
+	if err = errors.Join(err, in.Close(), cmd.Wait()); err != nil {
+		t.Fatalf("the producer: %v: %s", err, &said)
+	}
+	if got := nodes.Tidewire("sub", "orders", "--no-follow"); got != string(bytes.Join(lines, []byte("\n")))+"\n" {
+		t.Errorf("the stream has %d records that differ from the %d lines", strings.Count(got, "\n"), len(lines))
+	}
+}
+
+func TestPythonTLS(t *testing.T) {
+	tidewire := func(args ...string) string {
+		return harness.Command{Args: append([]string{harness.Binary(t, harness.Plain)}, args...)}.Run(t)
+	}
+	certs, other, onlyCA := filepath.Join(t.TempDir(), "certs"), filepath.Join(t.TempDir(), "certs"), t.TempDir()
+	tidewire("cert", "init", "--certs", certs)
+	tidewire("cert", "init", "--certs", other)
+	at := "--server=" + harness.NewServer(t, harness.Config{Flags: []string{"--certs", certs}}).Address()
+	tidewire("stream", "create", "orders", at, "--certs", certs)
+	tidewire("acl", "allow", "shop", "publish", "orders", at, "--certs", certs)
+	token := filepath.Join(onlyCA, "token")
+	if err := errors.Join(os.Link(filepath.Join(certs, "ca.crt"), filepath.Join(onlyCA, "ca.crt")),
+		os.WriteFile(token, []byte(tidewire("token", "create", "shop", at, "--certs", certs)), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	producer := func(line string, args ...string) harness.Command {
+		return harness.Command{Stdin: line, Args: append([]string{"python3", "-B", "docs/examples/python/tidewire_producer.py", at, "--subject", "orders"}, args...)}
+	}
+	for want, args := range map[string][]string{
+		"AUTH":                      {"--certs", onlyCA},
+		"CERTIFICATE_VERIFY_FAILED": {"--certs", other, "--token-file", token},
+		"a token needs TLS":         {"--token-file", token},
+		"this is not a token":       {"--certs", certs, "--token-file", os.DevNull},
+		"cannot load ca.crt":        {"--certs", t.TempDir()},
+	} {
+		if said := producer("refused", args...).Fail(t); !strings.Contains(said, want) {
+			t.Errorf("%v: got %q, want %q", args, said, want)
+		}
+	}
+	producer("certificate", "--certs", certs).Run(t)
+	producer("token", "--certs", onlyCA, "--token-file", token).Run(t)
+	if got := harness.Python(t, "tidewire_consumer.py", "", at, "--certs", certs, "--filter", "orders", "--count", "2"); got != "certificate\ntoken\n" {
+		t.Errorf("the consumer printed %q", got)
+	}
 }
 
 // TestPythonGRPC runs the Python example of docs/guides/grpc.md. It uses gRPC as it comes with Debian, and code made from log.proto.

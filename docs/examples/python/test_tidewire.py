@@ -16,6 +16,7 @@ import unittest
 import unittest.mock
 
 import tidewire_consumer
+import tidewire_dial as dial
 import tidewire_producer
 import tidewire_wire as wire
 
@@ -53,9 +54,9 @@ def records_of(name, base=0):
 class Servers(unittest.TestCase):
     def server(self, environment, *args):
         parser = argparse.ArgumentParser()
-        wire.server_arguments(parser)
+        dial.add_arguments(parser)
         with unittest.mock.patch.dict(os.environ, environment, clear=True):
-            return wire.server_of(parser.parse_args(args))
+            return dial.servers_of(parser.parse_args(args))[-1]
 
     def test_servers(self):
         named = {"TIDEWIRE_SERVER": "there:1"}
@@ -64,6 +65,7 @@ class Servers(unittest.TestCase):
         self.assertEqual(self.server(named, "--server", "[::1]:2"), ("::1", 2))
         self.assertEqual(self.server(named, "--host", "here"), ("here", 7420))
         self.assertEqual(self.server(named, "--port", "3"), ("127.0.0.1", 3))
+        self.assertEqual(self.server({}, "--server", "a:1, b"), ("b", 7420))
         for bad in ("", ":1", "here:", "here:99999", "here:x"):
             self.assertRaises(ValueError, self.server, {}, "--server", bad)
 
@@ -72,7 +74,7 @@ class Servers(unittest.TestCase):
             free.bind(("127.0.0.1", 0))
             host, port = free.getsockname()
             output = io.StringIO()
-            consumer = tidewire_consumer.Consumer(lambda: wire.Connection.dial(host, port, "test"), "a", give_up=0.2)
+            consumer = tidewire_consumer.Consumer(dial.Dialer([(host, port)], "test").connect, "a", give_up=0.2)
             with contextlib.redirect_stderr(output), self.assertRaises(wire.Closed):
                 next(iter(consumer))
         self.assertEqual(output.getvalue(), "cannot reach %s:%d, trying again …\n" % (host, port))
@@ -229,6 +231,9 @@ class ScriptedNode:
         self.threads.append(thread)
         return wire.Connection(ours, "example/1.0")
 
+    def learn(self, addresses: object) -> None:
+        """The script decides which node answers."""
+
     def _play(self, sock, script):
         with sock:
             sock.settimeout(10)
@@ -236,6 +241,8 @@ class ScriptedNode:
                 if sender == "<":
                     sock.sendall(data)
                     continue
+                if sender == "silent":
+                    sock.recv(1)  # until the client closes the connection
                 got = b""
                 while len(got) < len(data):
                     more = sock.recv(len(data) - len(got))
@@ -275,7 +282,7 @@ def error(code, bits, sequence, value=0, corr=2):
 class ProducerDialogues(unittest.TestCase):
     def start(self, *connections):
         self.node = ScriptedNode(*connections)
-        return tidewire_producer.Producer(self.node.connect, "orders", now=lambda: NEW_YEAR / 1000)
+        return tidewire_producer.Producer(self.node, "orders", now=lambda: NEW_YEAR / 1000)
 
     def test_the_documents(self):
         producer = self.start(turns("dialogue_producer"))
@@ -316,6 +323,30 @@ class ProducerDialogues(unittest.TestCase):
             producer.publish([b"b"])
             producer.close()
         self.node.done(self)
+        self.assertEqual((producer.acked, producer.last_offset), (2, 1141))
+
+    def test_silent_and_deposed_leaders(self) -> None:
+        """The leader stops answering, the next node is a deposed leader, and the third dies during CLOSE."""
+        first, second = (wire.frame(wire.PUBLISH, 2, batch(*b)) for b in ((0, b"a"), (1, b"b")))
+        dialogue = turns("dialogue_producer")
+        reopen = dialogue[:4] + [(">", wire.open_producer(2, 5, 0, 8, 77, 0))]
+        producer = self.start(
+            dialogue[:6] + [(">", first), ("<", ack(0, 1, 1140)), (">", second), ("silent", b"")],
+            reopen + [("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\0\x06"))],
+            reopen + [
+                ("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\x01\x08")),
+                (">", second), ("<", ack(1, 1, 1141)), (">", wire.frame(wire.CLOSE, 2)),
+            ],
+        )
+        with quiet() as said:
+            producer.publish([b"a"])
+            producer.flush()
+            producer.publish([b"b"])
+            producer.waiting_since -= producer.ack_timeout + 1
+            producer.exchange(0)
+            producer.close()
+        self.node.done(self)
+        self.assertIn("no answer within", said.getvalue())
         self.assertEqual((producer.acked, producer.last_offset), (2, 1141))
 
     def test_more_partitions(self):

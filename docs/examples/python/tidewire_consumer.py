@@ -11,6 +11,7 @@ import random
 import sys
 import time
 
+import tidewire_dial as dial
 import tidewire_wire as wire
 
 SOFTWARE = "tidewire-example-consumer/1.0"
@@ -78,7 +79,7 @@ class Consumer:
             while batches.left():
                 batch = wire.read_batch(batches)
                 if not wire.check_crc(batch):
-                    # The batch was damaged on its way: the node checks what it reads from its disk.
+                    # The batch was corrupted in transit: the node checks what it reads from its disk.
                     raise wire.Closed("the batch at offset %d of stream %d, partition %d fails its checksum" % (base, *where))
                 try:
                     records = list(wire.read_records_of(batch, base))
@@ -156,7 +157,7 @@ def starting_point(text):
 
 def main():
     parser = argparse.ArgumentParser(description="Print the values of records as they arrive.")
-    wire.server_arguments(parser)
+    dial.add_arguments(parser)
     parser.add_argument("--filter", required=True, help="such as orders.new, orders.* or orders.>")
     parser.add_argument("--from", dest="start", type=starting_point, default=(0, 0), help=starting_point.__doc__)
     parser.add_argument("--count", type=int, default=0, help="stop after this many records; 0: never")
@@ -166,10 +167,8 @@ def main():
     consumer = None
     try:
         wire.check_name(args.filter, wildcards=True)
-        host, port = wire.server_of(args)
-        consumer = Consumer(
-            lambda: wire.Connection.dial(host, port, SOFTWARE), args.filter, *args.start
-        )
+        dialer = dial.Dialer(dial.servers_of(args)[:1], SOFTWARE, dial.security_of(args))  # it reads at one node
+        consumer = Consumer(dialer.connect, args.filter, *args.start)
         for n, (_, partition, record) in enumerate(consumer, 1):
             if args.long:
                 out.write(b"%d %d %s %s " % (partition, record.offset, record.subject.encode(), record.key or b"-"))
@@ -186,7 +185,7 @@ def main():
         out.flush()
         if consumer:
             consumer.close()
-    except (wire.Closed, wire.NodeError, wire.Malformed, OSError, ValueError) as err:
+    except (wire.Closed, wire.NodeError, wire.Malformed, wire.TLSRefused, OSError, ValueError) as err:
         out.flush()
         sys.exit("tidewire_consumer: %s" % err)
 

@@ -2,19 +2,24 @@
 """Publishes each line of a file, or of standard input, as one record, and waits until all are durable.
 
     tidewire_producer.py --subject orders.new lines.txt
-    tail -f log | tidewire_producer.py --subject logs.web
+    tail -f log | tidewire_producer.py --subject logs.web --server node1,node2 --certs certs/clients/web
 
-The producer is idempotent: each record is stored once, even if connections are lost meanwhile.
+The producer is idempotent: each record is stored once, even if it fails over to another node.
 """
+
+from __future__ import annotations
 
 import argparse
 import collections
+import contextlib
 import queue
 import random
 import sys
 import threading
 import time
+from typing import BinaryIO, Callable
 
+import tidewire_dial as dial
 import tidewire_wire as wire
 
 SOFTWARE = "tidewire-example-producer/1.0"
@@ -33,24 +38,31 @@ class Producer:
     the first one. This is the simplest correct way to handle gaps (8).
     """
 
-    def __init__(self, connect, subject, now=time.time, give_up=60.0):
-        self.connect = connect  # takes (host, port), or None for the first node; returns a wire.Connection
+    def __init__(
+        self, dialer: dial.Dialer, subject: str, now: Callable[[], float] = time.time, give_up: float = 60.0,
+        ack_timeout: float = 10.0,
+    ) -> None:
+        self.dialer = dialer
         self.subject = subject
         self.now = now
-        self.give_up = give_up
-        self.conn = None
+        self.give_up = give_up  # seconds without a leader after which the producer fails
+        self.ack_timeout = ack_timeout  # seconds without an answer after which it looks for the leader again
+        self.conn: wire.Connection | None = None
+        self.corr = 0
         self.producer, self.epoch, self.sequence = 0, 0, 0
-        self.partition = None
-        self.unacked = collections.deque()
-        self.in_flight = {}  # sequence -> Sent
-        self.pause_until = None  # set after a refusal: the time when sending continues
+        self.leader_epoch = 0  # of the last ACK in this partition
+        self.partition: int | None = None
+        self.unacked: collections.deque[Sent] = collections.deque()
+        self.in_flight: dict[int, Sent] = {}  # by sequence
+        self.waiting_since = 0.0  # for an answer to the batches in flight
+        self.pause_until: float | None = None  # set after a refusal: the time when sending continues
         self.acked = 0
-        self.last_offset = None
-        self.durable_on = None
+        self.last_offset = -1
+        self.durable_on = (0, 0)
 
     # -- public methods --
 
-    def publish(self, values):
+    def publish(self, values: list[bytes]) -> int:
         """Sends one batch with the first values. Returns how many values it has; at least one."""
         base_time = int(self.now() * 1000)
         limit = self._conn().welcome.batch_limit
@@ -72,46 +84,51 @@ class Producer:
             self.exchange(1.0)
         return count
 
-    def flush(self):
+    def flush(self) -> None:
         while self.unacked:
             self.exchange(1.0)
 
-    def close(self):
+    def close(self) -> None:
         self.flush()
         if self.conn:
-            self.conn.ask(wire.frame(wire.CLOSE, self.corr), self.corr, wire.OK, wire.read_empty)
+            with contextlib.suppress(wire.Closed, wire.NodeError):  # all records are stored
+                self.conn.ask(wire.frame(wire.CLOSE, self.corr), self.corr, wire.OK, wire.read_empty, self.ack_timeout)
             self.conn.close()
             self.conn = None
 
-    def exchange(self, timeout):
+    def exchange(self, timeout: float) -> None:
         """Sends the batches that may be sent, and handles answers. Waits at most timeout seconds."""
-        self._conn()
+        conn = self._conn()
         try:
-            self._send()
+            self._send(conn)
             wait = timeout
             if self.pause_until is not None and not self.in_flight:
                 wait = min(wait, max(self.pause_until - time.monotonic(), 0))
-            got = self.conn.recv(wait)
+            got = conn.recv(wait)
             while got is not None:
                 self._answer(got)
-                got = self.conn.recv(0)
-            self._send()
+                got = conn.recv(0)
+            if self.in_flight and time.monotonic() - self.waiting_since > self.ack_timeout:
+                raise wire.Closed("no answer within %g s" % self.ack_timeout)  # a dead machine closes no connection
+            self._send(conn)
         except wire.Closed as err:
-            self._lost(err)
+            self._lost(conn, err)
         except wire.NodeError as err:
             if not err.retriable:
                 raise
-            self._lost(err)
+            self._lost(conn, err)
 
     # -- sending --
 
-    def _send(self):
+    def _send(self, conn: wire.Connection) -> None:
         if self.pause_until is not None:
             if self.in_flight or time.monotonic() < self.pause_until:
                 return
             self.pause_until = None
-        welcome = self.conn.welcome
+        welcome = conn.welcome
         in_flight_bytes = sum(len(sent.data) for sent in self.in_flight.values())
+        if not self.in_flight:
+            self.waiting_since = time.monotonic()
         out = bytearray()
         for sent in self.unacked:
             if sent.sequence in self.in_flight:
@@ -122,13 +139,14 @@ class Producer:
             self.in_flight[sent.sequence] = sent
             out += wire.frame(wire.PUBLISH, self.corr, sent.data)
         if out:
-            self.conn.send(out)
+            conn.send(out, self.ack_timeout)
 
     # -- answers --
 
-    def _answer(self, got):
+    def _answer(self, got: wire.Frame) -> None:
         if got.corr != self.corr:
             return
+        self.waiting_since = time.monotonic()
         if got.op == wire.ACK:
             self._ack(wire.decode(wire.read_ack, got.body))
         elif got.op == wire.ERROR:
@@ -143,7 +161,7 @@ class Producer:
         else:
             raise wire.Malformed("a producer got op %d" % got.op)
 
-    def _ack(self, ack):
+    def _ack(self, ack: wire.Ack) -> None:
         """Removes the batches that the ACK covers: whole batches, from the first unacknowledged one."""
         end = ack.sequence + ack.count
         if self.unacked and ack.sequence > self.unacked[0].sequence or end > self.sequence:
@@ -152,12 +170,13 @@ class Producer:
             sent = self.unacked.popleft()
             self.in_flight.pop(sent.sequence, None)
             self.acked += sent.count
+        self.leader_epoch = max(self.leader_epoch, ack.epoch)
         self.last_offset = ack.offset + ack.count - 1
         self.durable_on = (ack.quorum, ack.voters)
 
     # -- connections --
 
-    def _conn(self):
+    def _conn(self) -> wire.Connection:
         """Returns the connection to the partition's leader. If there is none, connects and opens the producer."""
         if self.conn is None:
             deadline = time.monotonic() + self.give_up
@@ -165,7 +184,7 @@ class Producer:
             report = wire.FailureReport()
             while True:
                 try:
-                    self._open()
+                    self.conn = self._open()
                     break
                 except (wire.Closed, wire.NodeError) as err:
                     if isinstance(err, wire.NodeError) and not err.retriable or time.monotonic() > deadline:
@@ -176,11 +195,12 @@ class Producer:
                     delay = min(delay * 2, 2.0)
         return self.conn
 
-    def _open(self):
-        conn = self.connect(None)
+    def _open(self) -> wire.Connection:
+        conn = self.dialer.connect()
         try:
             corr = conn.next_corr()
             topology = conn.ask(wire.metadata_of_subject(corr, self.subject, True), corr, wire.TOPOLOGY, wire.read_topology)
+            self.dialer.learn(wire.address(node.address) for node in topology.nodes if node.address)
             if len(topology.streams) != 1:
                 raise wire.Malformed("the answer to METADATA of a subject has %d streams" % len(topology.streams))
             stream = topology.streams[0]
@@ -191,12 +211,15 @@ class Producer:
             nodes = {node.id: node for node in topology.nodes}
             if leader in nodes and not nodes[leader].bits & wire.NODE_SELF:
                 conn.close()
-                conn = self.connect(wire.address(nodes[leader].address))
+                conn = self.dialer.connect(wire.address(nodes[leader].address))
             self.corr = conn.next_corr()
             request = wire.open_producer(self.corr, stream.id, number, stream.map_version, self.producer, self.epoch)
             opened = conn.ask(request, self.corr, wire.OPENED, wire.read_opened)
             if number != self.partition:
                 self.partition, self.sequence = number, opened.next_sequence  # each partition has its own sequence
+                self.leader_epoch = 0
+            if opened.leader_epoch < self.leader_epoch:  # it lacks acknowledged batches (8)
+                raise wire.Closed("the node is a deposed leader")
             first = self.unacked[0].sequence if self.unacked else self.sequence
             if opened.next_sequence < first:
                 raise RuntimeError(
@@ -207,27 +230,28 @@ class Producer:
             conn.close()
             raise
         self.producer, self.epoch = opened.producer, opened.epoch
-        self.conn = conn
+        return conn
 
-    def _lost(self, err):
+    def _lost(self, conn: wire.Connection, err: Exception) -> None:
         print("%s; connecting again" % err, file=sys.stderr)
-        self.conn.close()
+        conn.close()
         self.conn = None
         self.in_flight.clear()
         self.pause_until = None
 
 
-def read_lines(stream, lines):
+def read_lines(stream: BinaryIO, lines: queue.Queue[bytes | None]) -> None:
     for line in stream:
         lines.put(line[:-1] if line.endswith(b"\n") else line)
     lines.put(None)
 
 
-def run(producer, stream):
+def run(producer: Producer, stream: BinaryIO) -> None:
     """Publishes the lines of stream. A batch has all lines that are waiting."""
-    lines = queue.Queue(maxsize=4 * BATCH_RECORDS)
+    lines: queue.Queue[bytes | None] = queue.Queue(maxsize=4 * BATCH_RECORDS)
     threading.Thread(target=read_lines, args=(stream, lines), daemon=True).start()
-    waiting, more = [], True
+    waiting: list[bytes] = []
+    more = True
     while more or waiting:
         try:
             while more and len(waiting) < BATCH_RECORDS:
@@ -244,26 +268,24 @@ def run(producer, stream):
             producer.exchange(0)  # no line is waiting: handle answers and PING
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description="Publish each line as a record, durably.")
-    wire.server_arguments(parser)
+    dial.add_arguments(parser)
     parser.add_argument("--subject", required=True)
     parser.add_argument("file", nargs="?", default="-", help="a file, or - for standard input")
     args = parser.parse_args()
     producer = None
     try:
         wire.check_name(args.subject)
-        server = wire.server_of(args)
+        dialer = dial.Dialer(dial.servers_of(args), SOFTWARE, dial.security_of(args))
         # Not sys.stdin: Python closes it at exit, and aborts if read_lines is still waiting for a line from it.
         stream = open(sys.stdin.fileno(), "rb", closefd=False) if args.file == "-" else open(args.file, "rb")
-        producer = Producer(
-            lambda where: wire.Connection.dial(*(where or server), SOFTWARE), args.subject
-        )
+        producer = Producer(dialer, args.subject)
         run(producer, stream)
         producer.close()
     except KeyboardInterrupt:
         sys.exit("tidewire_producer: interrupted; %d records are stored" % (producer.acked if producer else 0))
-    except (wire.Closed, wire.NodeError, wire.Malformed, OSError, ValueError, RuntimeError) as err:
+    except (wire.Closed, wire.NodeError, wire.Malformed, wire.TLSRefused, OSError, ValueError, RuntimeError) as err:
         sys.exit("tidewire_producer: %s" % err)
     if producer.acked == 0:
         print("published 0 records")

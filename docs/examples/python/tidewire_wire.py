@@ -5,12 +5,14 @@ comments are sections of that page. The code is meant for reading, not for speed
 table-driven CRC-32C takes most of the time.
 """
 
-import os
 import socket
+import ssl
 import struct
 import sys
 import time
 from collections import namedtuple
+
+Address = tuple[str, int]  # host and port
 
 MAGIC = b"\xd7TWP"
 HEADER = struct.Struct("<IBBI")  # Length, Op, Version:Flags, Corr (2)
@@ -53,27 +55,17 @@ class Closed(Exception):
     """The connection is lost. Unanswered requests can be sent again on a new one."""
 
 
-def server_arguments(parser):
-    """Adds --server, --host and --port. server_of returns (host, port) from the parsed arguments."""
-    parser.add_argument("--server", help="HOST:PORT of a node (default TIDEWIRE_SERVER, or 127.0.0.1:7420)")
-    parser.add_argument("--host", help="instead of --server")
-    parser.add_argument("--port", type=int, help="instead of --server")
+class TLSRefused(Exception):
+    """One side does not accept the other's certificate, or the node has no TLS. A retry does not help."""
 
 
-def server_of(args):
-    if args.server is not None and (args.host is not None or args.port is not None):
-        raise ValueError("use either --server, or --host and --port")
-    text = args.server
-    if text is None and args.host is None and args.port is None:
-        text = os.environ.get("TIDEWIRE_SERVER", "").split(",")[0].strip() or None
-    if text is None:
-        return args.host or "127.0.0.1", 7420 if args.port is None else args.port
-    host, colon, port = text.rpartition(":")
-    if not colon:
-        host, port = text, "7420"
-    if not host or not port.isdigit() or not 0 < int(port) < 65536:
-        raise ValueError("%r is not HOST:PORT" % text)
-    return host.strip("[]"), int(port)
+def check_tls(err: OSError) -> None:
+    """Raises TLSRefused if err is more than a lost connection."""
+    reason = getattr(err, "reason", None) or ""
+    if reason == "WRONG_VERSION_NUMBER":
+        raise TLSRefused("the node does not use TLS") from None
+    if "CERTIFICATE" in reason or "UNKNOWN_CA" in reason:
+        raise TLSRefused(f"TLS failed: {err}") from None
 
 
 class Unreachable(Closed):
@@ -255,9 +247,9 @@ def frame(op, corr, body=b"", flags=0):
     return HEADER.pack(6 + len(body), op, flags, corr) + body
 
 
-def hello(software, cluster=bytes(16)):
+def hello(software: str, cluster: bytes = bytes(16), credentials: bytes = b"") -> bytes:
     fields = struct.pack("<BBBII", 1, 1, 1, 0, FRAME_LIMIT)  # versions 1 to 1, the role of a client, no features
-    return frame(HELLO, 0, fields + cluster + string(software) + string("") + blob(b""))
+    return frame(HELLO, 0, fields + cluster + string(software) + string("token" if credentials else "") + blob(credentials))
 
 
 def metadata_of_subject(corr, subject, create):
@@ -464,14 +456,14 @@ class Connection:
     is lost, the methods raise Closed. If an ERROR ends the connection, they raise NodeError.
     """
 
-    def __init__(self, sock, software):
+    def __init__(self, sock: socket.socket, software: str, cluster: bytes = bytes(16), credentials: bytes = b"") -> None:
         self.sock = sock
         self.received = bytearray()
         self.corr = 0
         self.limit = MAX_HELLO_FRAME
         self.idle = 5.0  # the time limit of the whole handshake
         self.going_away = False
-        self.send(MAGIC + hello(software))
+        self.send(MAGIC + hello(software, cluster, credentials))
         answer = self.recv(5.0)
         if answer is None:
             raise Closed("no answer to HELLO within 5 s")
@@ -481,26 +473,13 @@ class Connection:
         self.limit = FRAME_LIMIT
         self.idle = self.welcome.idle
 
-    @classmethod
-    def dial(cls, host, port, software):
-        try:
-            sock = socket.create_connection((host, port), timeout=5)
-        except OSError as err:
-            raise Unreachable(host, port, err) from None
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        try:
-            return cls(sock, software)
-        except BaseException:
-            sock.close()
-            raise
-
     def next_corr(self):
         self.corr += 1
         return self.corr
 
-    def send(self, data):
+    def send(self, data: bytes, timeout: float = 60.0) -> None:
         try:
-            self.sock.settimeout(60)
+            self.sock.settimeout(timeout)
             self.sock.sendall(data)
         except OSError as err:
             raise Closed("the connection was lost: %s" % err) from None
@@ -547,11 +526,12 @@ class Connection:
             try:
                 self.sock.settimeout(max(wait, 0.0))
                 data = self.sock.recv(1 << 18)
-            except (socket.timeout, BlockingIOError):
+            except (socket.timeout, BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
                 if time.monotonic() >= deadline:
                     return False
                 continue
             except OSError as err:
+                check_tls(err)  # in TLS 1.3, the node refuses a certificate after the handshake (11)
                 raise Closed("the connection was lost: %s" % err) from None
             if not data:
                 raise Closed("the node closed the connection")
@@ -591,7 +571,11 @@ class Connection:
         self.sock.close()
 
 
-def address(text):
-    """Splits host:port. An IPv6 address is in brackets: [::1]:7420."""
-    host, _, port = text.rpartition(":")
+def address(text: str) -> Address:
+    """Splits host:port. The default port is 7420. An IPv6 address is in brackets: [::1]:7420."""
+    host, colon, port = text.rpartition(":")
+    if not colon:
+        host, port = text, "7420"
+    if not host or not port.isdigit() or not 0 < int(port) < 65536:
+        raise ValueError("%r is not HOST:PORT" % text)
     return host.strip("[]"), int(port)
