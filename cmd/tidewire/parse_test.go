@@ -51,7 +51,7 @@ func TestParseRecordJSON(t *testing.T) {
 		`{"subject":"s","value":"v"`:                           "does not end on this line",
 		`{"subject":"s","value":"v"}{}`:                        `after the object comes "{}"`,
 		`{"subject":"s","value":"v","kye":"k"}`:                `unknown field "kye"`,
-		`{"subject":"s","value":7}`:                            "its value has type number",
+		`{"subject":"s","value":7,"key":[]}`:                   "its key is an array",
 		`{"subject":"s","value":"","headers":[{"value":"v"}]}`: "the name of a header has 0 bytes",
 		`["s"]`:                        "it is JSON of type array, not an object",
 		`{"subject":"s"}`:              "it has no value",

@@ -222,3 +222,16 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 	c.ok("stream", "create", "t")
 	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(problem.ExitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
 }
+
+func TestPubJSONLines(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
+	const events = "\ufeff{\"user\": 1.0}\r\n\r\n[2]\r\n"
+	c.typing(events).fails(problem.ExitError, []string{"pub", "s", "--from-json"}, `unknown field "user"`, "--events")
+	c.typing(events+"{\n").fails(problem.ExitError, []string{"pub", "s", "--events"}, "line 4 is not one JSON value")
+	for range 2 {
+		c.typing("{\"id\":7,\"value\":3}\n{\"id\":\"7\",\"value\":4}\n{\"value\":5}").ok("pub", "s", "--from-json", "--id", "run")
+	}
+	if got := c.ok("sub", "s", "--no-follow"); got != "{\"user\": 1.0}\n[2]\n3\n5\n" {
+		t.Errorf("the stream has %q", got)
+	}
+}

@@ -42,7 +42,7 @@ type route struct {
 
 var routes = []route{
 	{"POST", "/v1/publish/{subject}", "key id ttl delay header", publish},
-	{"POST", "/v1/publish", "subject key id ttl delay header", publishLines},
+	{"POST", "/v1/publish", "subject key id ttl delay header events", publishLines},
 	{"GET", "/v1/records/{stream}/{partition}", "from to limit wait linearizable stream_id", readRange},
 	{"GET", "/v1/events/{filter}", "from last_event_id keepalive access_token", follow},
 	{"GET", "/v1/kv/{store}/{key}", "", getKey},

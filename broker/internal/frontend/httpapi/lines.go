@@ -39,9 +39,10 @@ const (
 
 // upload is the state of one request with JSON Lines (records.Publisher).
 type upload struct {
-	given *logv1.Message // what applies to all lines
-	trace []*logv1.Header
-	late  *time.Timer
+	given  *logv1.Message // what applies to all lines
+	events bool           // each line is a value, not a record
+	trace  []*logv1.Header
+	late   *time.Timer
 
 	chunks     [][]byte     // the records as encoded requests, which need less memory than decoded ones
 	lines      []line       // of the records
@@ -63,13 +64,17 @@ type fate struct {
 
 // publishLines stores a record for each line of the body. It parses all lines first, so a line that is no record leaves nothing stored.
 func publishLines(x *exchange) error {
+	events := x.query.flag("events")
 	given, err := x.given()
 	if err != nil {
 		return err
 	}
+	if events && given.Subject == "" {
+		return malformed("plain events have no subject of their own: give the parameter subject")
+	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
-	u := &upload{given: given, trace: x.trace(), late: time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) })}
+	u := &upload{given: given, events: events, trace: x.trace(), late: time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) })}
 	defer u.late.Stop()
 	err = x.pass(ctx, logv1.LogService_ProduceStream_FullMethodName, true, func(ctx context.Context) error {
 		u.late.Stop() // the body has its own deadline
@@ -97,11 +102,11 @@ var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: raftstate.MostID
 	"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+
 		"send the lines in several requests, each with its own id", prose.Count(raftstate.MostIDs))}
 
-// parse reads records as `tidewire pub --from-json` does. The body has counted their memory.
+// parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 	in, added := bufio.NewReader(plaintext.NewUTF8Reader(from)), objectBytes*(1+len(u.given.Headers)+len(u.trace))+len(u.given.Id)
 	var chunk []byte
-	for number, size := 1, 0; err == nil; number++ {
+	for number, size, ids := 1, 0, 0; err == nil; number++ {
 		var text []byte
 		if text, err = in.ReadBytes('\n'); errors.Is(err, plaintext.ErrUTF16) { // from limits the length
 			return malformed("the body cannot be read: %v", err)
@@ -111,16 +116,21 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 		if len(bytes.TrimSpace(text)) == 0 {
 			continue
 		}
-		if u.given.Id != "" && len(u.lines) == raftstate.MostIDs {
-			return errTooManyIDs
+		var decoded int64
+		if !u.events {
+			decoded = int64(objectBytes / 2 * elementsOf(text))
 		}
-		decoded := int64(objectBytes / 2 * elementsOf(text))
 		if err := held.TakeForRequest(decoded); err != nil {
 			return err
 		}
-		m, err := parseLine(text, number, u.given)
+		m, err := u.parseLine(text, number)
 		if err != nil {
 			return err
+		}
+		if m.Id != "" || u.given.Id != "" {
+			if ids++; ids > raftstate.MostIDs {
+				return errTooManyIDs
+			}
 		}
 		if chunk, err = (proto.MarshalOptions{}).MarshalAppend(chunk, &logv1.ProduceStreamRequest{Messages: []*logv1.Message{m}}); err != nil {
 			return malformed("line %s: %v", prose.Count(number), err)
@@ -151,19 +161,23 @@ func elementsOf(text []byte) (count int) {
 }
 
 // parseLine returns a record without what given says.
-func parseLine(text []byte, number int, given *logv1.Message) (*logv1.Message, error) {
+func (u *upload) parseLine(text []byte, number int) (*logv1.Message, error) {
+	given, parse := u.given, recordjson.Parse
+	if u.events {
+		parse = recordjson.ParseEvent
+	}
 	var m client.Message
-	if err := recordjson.Parse(text, &client.Message{Subject: given.Subject}, &m); err != nil {
+	if err := parse(text, &client.Message{Subject: given.Subject}, &m); err != nil {
 		f := refusal(http.StatusBadRequest, wire.CodeMalformed, fmt.Sprintf("line %s %v", prose.Count(number), err))
 		switch f.Line = number; {
 		case number == 1 && bytes.Contains(text, []byte("}{")):
 			f.Message += "; curl -d @FILE drops the line ends, and --data-binary @FILE keeps them"
-		case bytes.IndexByte(text, 0) >= 0:
-			f.Message += "; it has zero bytes, like UTF-16 without a byte-order mark: save it as UTF-8"
+		case recordjson.MayBeEvent(err):
+			f.Message += "; if the lines are plain events, give the parameters events=true and subject"
 		}
 		return nil, f
 	}
-	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value}
+	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value, Id: m.ID}
 	if given.Subject != "" {
 		out.Subject = ""
 	}
@@ -191,7 +205,7 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 		if m.Headers = withTrace(append(m.Headers, given.Headers...), u.trace); len(given.Key) > 0 {
 			m.Key = given.Key
 		}
-		if i := u.handed.Add(1) - 1; given.Id != "" {
+		if i := u.handed.Add(1) - 1; given.Id != "" && m.Id == "" {
 			m.Id = given.Id + "-" + strconv.Itoa(int(u.lines[i].number))
 		}
 	}

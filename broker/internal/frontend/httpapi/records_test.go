@@ -20,7 +20,7 @@ import (
 func TestOneNode(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev, c.HotMemory = false, 1 }) // readers meet the disk, and its gaps
 	for name, test := range map[string]func(*testing.T, *node.Node, *user){"publish": testPublish, "refusals": testRefusals, "lines": testLines,
-		"bad lines": testBadLines, "range": testRange, "range of a stream made anew": testRangeMadeAnew, "keys": testKeys, "race for a key": testRace, "sites": testSites,
+		"plain events": testPlainEvents, "bad lines": testBadLines, "range": testRange, "range of a stream made anew": testRangeMadeAnew, "keys": testKeys, "race for a key": testRace, "sites": testSites,
 		"gaps in events": testGaps, "stream made anew": testMadeAnew, "slow reader": testSlowReader} {
 		t.Run(name, func(t *testing.T) { test(t, n, visit(t, n)) })
 	}
@@ -114,12 +114,23 @@ func testLines(t *testing.T, n *node.Node, u *user) {
 	u.do(200, "POST /v1/publish?subject=lines&id=a", many).has(`{"records":3000,"duplicates":1000}`)
 }
 
+func testPlainEvents(t *testing.T, n *node.Node, u *user) {
+	CreateOn(t, n, cluster.StreamSpec{Name: "clicks"})
+	events := inUTF16("\ufeff{\"user\": 1.0}\r\n\r\n[2]\r\n")
+	u.do(400, "POST /v1/publish?subject=clicks", events).has("events=true")
+	u.do(400, "POST /v1/publish?events=true", events).has("give the parameter subject")
+	u.do(400, "POST /v1/publish?events=true&subject=clicks", "1\n{").has("line 2 is not one JSON value")
+	u.do(200, "POST /v1/publish?events=true&subject=clicks", events)
+	u.do(200, "POST /v1/publish?subject=clicks&id=run", "{\"id\":7,\"value\":3}\n{\"id\":7,\"value\":4}").has(`"duplicates":1`)
+	u.do(200, "GET /v1/records/clicks/0", "").values(`{"user": 1.0}`, "[2]", "3")
+}
+
 func testBadLines(t *testing.T, n *node.Node, u *user) {
 	CreateOn(t, n, cluster.StreamSpec{Name: "bad"})
 	const good = `{"subject":"bad","value":"good"}` + "\n"
 	for body, says := range map[string]string{
 		good + `{"subject":"bad","value":"v","kye":"k"}`: `line 2 is not a record as ` + "`tidewire sub --json`" + ` prints it: unknown field \"kye\"`,
-		good + "\n" + `{"subject":"bad","value":{}}`:     `"line":3`,
+		good + "\n" + `{"subject":"bad","value":null}`:   `"line":3`,
 		good + `{"value":"v"}`:                           "subject",
 		strings.Repeat(strings.TrimSpace(good), 2):       "--data-binary",
 		inUTF16(good):                "byte-order mark",

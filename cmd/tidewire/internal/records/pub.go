@@ -41,20 +41,22 @@ Publishing stops at the first oversized line; earlier lines are stored. If it st
 for another reason, the command says which lines are stored. If you press Ctrl-C while the
 command waits for input, it stores all complete lines and ends.
 
---from-json publishes the records that "tidewire sub --json" printed, with their subjects,
-keys, headers and times. SUBJECT, --key, --ttl and --delay replace those of the records, and
---header adds a header. Publishing stops at a line that is not such a record; earlier lines
-are stored.
+Two flags read JSON Lines. Both skip blank lines, and stop at an invalid one:
+  --events     each line is a JSON event, and becomes the value of a record
+  --from-json  each line describes a record, as "tidewire sub --json" prints it or like
+               {"subject":"orders.new","key":7,"id":"a1","headers":{"via":"web"},"value":{"n":2}}
+               SUBJECT, --key, --ttl and --delay override the lines, and --header adds a header
 
 With --delay, work queues deliver the records after that time. Other readers get them at once.
 
 With --id, you can repeat the command after a failure, and no record is stored twice. Use the
 same subject and key. Each partition remembers an id for two minutes or longer. Line number N
-has the id ID-N.`
+has the id ID-N, unless it has its own with --from-json.`
 
 const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f
   journalctl -f -o json | tidewire pub logs.host1 -
+  tidewire pub clicks.web --events < clicks.jsonl
   tidewire pub pictures.cat --whole < cat.png
   tidewire pub logs.host1 - --compress < access.log
   tidewire pub payments.new "$payment" --id payment-815
@@ -71,6 +73,7 @@ type pub struct {
 	compress     bool
 	whole        bool
 	fromJSON     bool
+	events       bool
 	view         *cli.View
 	quiet        bool
 	id           string
@@ -107,6 +110,7 @@ func PubCommand(a *cli.App) *cobra.Command {
 	f.Uint64Var(&v.offset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
 	f.BoolVar(&v.whole, "whole", false, "publish standard input as one record, to the byte")
 	f.BoolVar(&v.fromJSON, "from-json", false, "publish the records that sub --json printed; SUBJECT may be left out")
+	f.BoolVar(&v.events, "events", false, "publish JSON Lines of plain events: each line is the value of a record")
 	f.BoolVar(&v.compress, "compress", false, "compress batches with zstd; they stay so on disk and on the way to readers")
 	a.ProgressFlags(c)
 	v.CompleteSubjects(c, true)
@@ -124,6 +128,8 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		return cli.Usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, --from-json publishes what `tidewire sub --json` printed", c.UseLine()))
 	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
 		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
+	case v.events && (v.whole || v.fromJSON || !fromInput):
+		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, as in --events < FILE"))
 	case v.whole && v.fromJSON:
 		return cli.Usage(c, errors.New("--whole and --from-json exclude each other"))
 	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
@@ -484,7 +490,7 @@ func (v *pub) ended(t *tracker, err error) error {
 	switch {
 	case errors.Is(err, errLine):
 		return &problem.Error{ID: explain.LineTooLong, What: "not every line was stored", Err: err, Todo: splitIt + "; " + fate.Text, Fate: fate}
-	case errors.Is(err, recordjson.ErrNoRecord):
+	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
 		return &problem.Error{ID: explain.NoRecord, What: "not every line was stored", Err: err, Todo: "correct the line; " + fate.Text, Fate: fate}
 	}
 	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.worded(err), Fate: fate}
@@ -518,17 +524,20 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		m.Value = line
-		if v.fromJSON && err == nil {
-			if len(bytes.TrimSpace(line)) == 0 {
-				continue
-			}
-			err = recordjson.Parse(line, &given, &m)
-		} else if err == nil {
-			v.note(in.Line, line)
-		}
 		if v.id != "" {
-			m.ID = v.id + "-" + strconv.Itoa(in.Line)
+			given.ID = v.id + "-" + strconv.Itoa(in.Line)
+		}
+		switch {
+		case err != nil:
+		case !v.fromJSON && !v.events:
+			m.Value, m.ID = line, given.ID
+			v.note(in.Line, line)
+		case len(bytes.TrimSpace(line)) == 0:
+			continue
+		case v.events:
+			err = recordjson.ParseEvent(line, &given, &m)
+		default:
+			err = recordjson.Parse(line, &given, &m)
 		}
 		if err != nil {
 			t.refuse(in.Line)
@@ -551,7 +560,9 @@ func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error 
 	switch {
 	case errors.Is(err, errStopped):
 		return context.Cause(ctx)
-	case errors.Is(err, recordjson.ErrNoRecord):
+	case recordjson.MayBeEvent(err):
+		return fmt.Errorf("%s %w; if the lines are plain events, give SUBJECT and --events instead of --from-json", at, err)
+	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
 		return fmt.Errorf("%s %w", at, err)
 	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
 		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
