@@ -125,6 +125,7 @@ WHO, PERMISSIONS and SUBJECT. Anything that no ACL allows is denied anyway.`
 }
 
 func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r auth.Rule) error {
+	a.WarnOfComma(r.Subject, cli.UseWildcard)
 	request := &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: string(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}}
 	for _, right := range r.Rights {
 		request.Rule.Rights = append(request.Rule.Rights, string(right))

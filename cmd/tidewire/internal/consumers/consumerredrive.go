@@ -52,6 +52,7 @@ and started again. The queue NAME.redrive remembers them.`,
 				if err := wire.ValidFilter(subject); err != nil {
 					return cli.Usage(c, err)
 				}
+				a.WarnOfComma(subject, cli.UseWildcard)
 			}
 			if c.Flags().Changed("count") && most == 0 {
 				return cli.Usage(c, errors.New("--count 0 would publish nothing"))

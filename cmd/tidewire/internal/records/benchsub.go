@@ -24,6 +24,7 @@ func benchSubCommand(a *cli.App) *cobra.Command {
 			if err := wire.ValidFilter(cfg.Filter); err != nil {
 				return cli.Usage(c, err)
 			}
+			a.WarnOfComma(cfg.Filter, cli.UseWildcard)
 			cfg.Server, cfg.Window = r.Address(), int(min(window, 1<<30))
 			return r.run(c, byCount(cfg.Records), func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
 				cfg.Progress, cfg.Timeout, cfg.Options = done, r.Timeout, r.Proof.Options()

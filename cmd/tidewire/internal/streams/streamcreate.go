@@ -74,9 +74,7 @@ the node setting tiering.store names. Clients read them as before, and the limit
 				if err := wire.ValidFilter(f); err != nil {
 					return cli.Usage(c, err)
 				}
-				if strings.Contains(f, ",") {
-					fmt.Fprintf(a.Err, "%s is one subject, with its comma; for several, repeat --subject\n", prose.QuoteArg(f))
-				}
+				a.WarnOfComma(f, "repeat --subject")
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {

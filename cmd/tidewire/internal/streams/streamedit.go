@@ -74,6 +74,7 @@ for both turns that off.`,
 				if err := wire.ValidFilter(s); err != nil {
 					return cli.Usage(c, err)
 				}
+				a.WarnOfComma(s, "repeat --add-subject")
 			}
 			var now *adminv1.Stream
 			failed := "stream " + args[0] + " was not changed"

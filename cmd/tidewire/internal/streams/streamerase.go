@@ -63,6 +63,7 @@ func (e *erasure) request(a *cli.App, c *cobra.Command, stream string) (r *admin
 		return nil, "", errors.New("say which records to erase: give --subject, --key or --before")
 	}
 	if e.subject != "" {
+		a.WarnOfComma(e.subject, cli.UseWildcard)
 		which = append(which, "subject "+e.subject)
 	}
 	if e.key != "" {
