@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -216,5 +218,21 @@ func TestApplyToQueueInUse(t *testing.T) {
 	}
 	if got := c.ok("export"); !strings.Contains(got, "ack_wait: 5m") {
 		t.Error(got)
+	}
+}
+
+func TestApplySeveralFiles(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	file := filepath.Join(t.TempDir(), "a.yaml")
+	if err := os.WriteFile(file, []byte("streams:\n  a:\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	both := []string{"apply", "-f", file, "-f", "-", "--prune", "--yes"}
+	c.ok("stream", "create", "old")
+	c.typing("streams:\n  b:\n    subjects: x,y").fails(0, both, "one subject, with its comma")
+	c.typing("streams: {a: }").fails(problem.ExitConfig, both, "standard input:1: stream a is already defined at "+file+":2")
+	c.typing("").fails(problem.ExitConfig, both, "standard input: it has none of the sections")
+	if got := c.ok("export"); !strings.Contains(got, "  a:") || !strings.Contains(got, "  b:") || strings.Contains(got, "old") {
+		t.Errorf("the cluster has\n%s", got)
 	}
 }

@@ -1,6 +1,6 @@
 // Package applyplan reads and writes the file of `tidewire apply`, and decides which steps make a cluster match it. It does no I/O.
 //
-// The file is one YAML document. Each of its four sections may be missing:
+// All YAML documents of all files together make one File. Each of the four sections may be missing:
 //
 //	streams:
 //	  orders:

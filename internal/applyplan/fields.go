@@ -20,6 +20,7 @@ import (
 type field struct {
 	key   string
 	list  bool
+	free  bool                    // the value is the user's text, even if it looks like a number or a boolean
 	set   func(text string) error // for a list, it adds one element
 	texts func() []string         // empty for the default
 	unset string                  // the default in a diff; empty: none
@@ -27,7 +28,7 @@ type field struct {
 }
 
 func (s *Stream) fields() []field {
-	all := []field{{key: "subjects", path: "subjects", list: true, set: s.addSubject, texts: s.Filters}}
+	all := []field{{key: "subjects", path: "subjects", list: true, free: true, set: s.addSubject, texts: s.Filters}}
 	for _, setting := range streamsettings.All {
 		all = append(all, s.field(setting))
 	}
@@ -188,7 +189,9 @@ func durationText(d time.Duration) string {
 }
 
 func word(key string, p *string, valid func(string) error) field {
-	return single(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
+	f := single(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
+	f.free = true
+	return f
 }
 
 // either returns a field that has one of two words. The word off is its default, and the word on stands for value.

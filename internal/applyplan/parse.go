@@ -22,32 +22,26 @@ import (
 // MaxFileBytes is the size of the largest file that Parse reads.
 const MaxFileBytes = 4 << 20
 
+// topLevel is how messages name the mapping that has the sections.
+const topLevel = "the file"
+
 var sections = []string{"streams", "consumers", "rules", "quotas"}
 
-// Parse reads a file. name is for messages. The error is Mistakes, and has all wrong keys and values, each with its line.
-func Parse(name string, b []byte) (*File, error) {
-	if len(b) > MaxFileBytes {
-		return nil, Mistakes{fmt.Sprintf("%s: it is larger than %s: is it the right file?", name, config.BytesText(MaxFileBytes))}
-	}
-	var documents []ast.Node
-	b, bad := yamlfile.Text(b)
-	if bad == nil {
-		b, bad = tidy(b)
-	}
-	if bad == nil {
-		documents, bad = yamlfile.Parse(b)
-	}
-	r := &reader{name: name, file: &File{Has: map[Kind]bool{}}}
-	switch {
-	case bad != nil:
-		r.report(bad)
-	case len(documents) > 1:
-		r.wrong(documents[1], "a second document begins: remove the ---, and write each section once")
-	case len(documents) == 1:
-		r.known(documents[0], "the file", sections, r.section)
-	}
-	if len(r.mistakes) == 0 && len(r.file.Has) == 0 {
-		r.report(&yamlfile.Mistake{What: "it has none of the sections " + strings.Join(sections, ", ") + ": `tidewire export` writes a file to begin with"})
+// Source is the content of a file. Name is for messages.
+type Source struct {
+	Name string
+	Text []byte
+}
+
+// Parse is ParseAll for one file.
+func Parse(name string, b []byte) (*File, error) { return ParseAll(Source{name, b}) }
+
+// ParseAll returns the union of all documents of the sources. The error is Mistakes, and has all wrong keys and values,
+// each with its file and line.
+func ParseAll(sources ...Source) (*File, error) {
+	r := &reader{file: &File{Has: map[Kind]bool{}}, defined: map[Thing]string{}, hasRule: map[string]bool{}}
+	for _, s := range sources {
+		r.source(s)
 	}
 	if len(r.mistakes) > 0 {
 		return nil, r.mistakes
@@ -55,11 +49,50 @@ func Parse(name string, b []byte) (*File, error) {
 	return r.file, nil
 }
 
-// reader collects the contents and the mistakes of a file.
+// documentsOf returns the documents of a file, with their aliases resolved.
+func documentsOf(b []byte) (documents []ast.Node, bad *yamlfile.Mistake) {
+	if len(b) > MaxFileBytes {
+		return nil, &yamlfile.Mistake{What: fmt.Sprintf("it is larger than %s: is it the right file?", config.BytesText(MaxFileBytes))}
+	}
+	if b, bad = yamlfile.Text(b); bad == nil {
+		b, bad = tidy(b)
+	}
+	if bad == nil {
+		documents, bad = yamlfile.Parse(b)
+	}
+	if bad == nil {
+		bad = yamlfile.Resolve(documents)
+	}
+	return documents, bad
+}
+
+// reader collects the contents and the mistakes of files.
 type reader struct {
-	name     string
+	name     string // of the current file
 	file     *File
+	defined  map[Thing]string // where, as name:line
+	hasRule  map[string]bool
 	mistakes Mistakes
+}
+
+// source reads one file. It refuses an empty one, also beside others: a failed generator must not cause pruning.
+func (r *reader) source(s Source) {
+	r.name = s.Name
+	documents, bad := documentsOf(s.Text)
+	if bad != nil {
+		r.report(bad)
+		return
+	}
+	before, empty := len(r.mistakes), true
+	for _, d := range documents {
+		r.known(d, topLevel, sections, func(section string, n ast.Node) {
+			empty = false
+			r.section(section, n)
+		})
+	}
+	if empty && len(r.mistakes) == before {
+		r.report(&yamlfile.Mistake{What: "it has none of the sections " + strings.Join(sections, ", ") + ": `tidewire export` writes a file to begin with"})
+	}
 }
 
 func (r *reader) report(m *yamlfile.Mistake) {
@@ -83,6 +116,7 @@ func isEmpty(n ast.Node) bool {
 }
 
 // pairs calls visit for each key of a mapping. normal returns the key that a text stands for.
+// A merge key (<<) adds the keys that the mapping lacks; of several merged mappings, the first wins.
 func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string, visit func(key string, pair *ast.MappingValueNode)) {
 	var all []*ast.MappingValueNode
 	switch n := n.(type) {
@@ -95,8 +129,13 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 		r.wrong(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
 	}
 	lines := map[string]int{}
+	var merged []ast.Node
 	for _, pair := range all {
 		key, ok := yamlfile.Scalar(pair.Key)
+		_, merges := pair.Key.(*ast.MergeKeyNode)
+		if merges {
+			key, ok = "<<", true
+		}
 		key = normal(key)
 		switch first, twice := lines[key]; {
 		case !ok:
@@ -105,8 +144,22 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 			r.wrong(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
 		default:
 			lines[key] = lineOf(pair.Key)
-			visit(key, pair)
+			if list, ok := pair.Value.(*ast.SequenceNode); merges && ok {
+				merged = list.Values
+			} else if merges {
+				merged = []ast.Node{pair.Value}
+			} else {
+				visit(key, pair)
+			}
 		}
+	}
+	for _, m := range merged {
+		r.pairs(m, "the value of <<", form, normal, func(key string, pair *ast.MappingValueNode) {
+			if _, overridden := lines[key]; !overridden {
+				lines[key] = lineOf(pair.Key)
+				visit(key, pair)
+			}
+		})
 	}
 }
 
@@ -117,8 +170,11 @@ func (r *reader) known(n ast.Node, what string, keys []string, visit func(key st
 		switch near := spelling.Nearest(key[:min(len(key), 100)], keys); {
 		case slices.Contains(keys, key):
 			visit(key, pair.Value)
+		case what == topLevel && strings.HasPrefix(key, "x_"): // holds anchors, as in Docker Compose
 		case near != "":
 			r.wrong(pair.Key, "%s has the unknown key %.100q: did you mean %s?", what, key, near)
+		case what == topLevel:
+			r.wrong(pair.Key, "%s has the unknown key %.100q: the keys are %s; a key that only holds anchors begins with x-", what, key, strings.Join(keys, ", "))
 		default:
 			r.wrong(pair.Key, "%s has the unknown key %.100q: the keys are %s", what, key, strings.Join(keys, ", "))
 		}
@@ -134,6 +190,12 @@ func (r *reader) section(section string, n ast.Node) {
 	}
 	add := map[Kind]func(string, ast.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
 	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair *ast.MappingValueNode) {
+		thing := Thing{Kind: kind, Name: name}
+		if first, twice := r.defined[thing]; twice {
+			r.wrong(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
+			return
+		}
+		r.defined[thing] = fmt.Sprintf("%s:%d", r.name, lineOf(pair.Key))
 		before := len(r.mistakes)
 		if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
 			r.wrong(pair.Key, "%s %s: %v", kind, name, err)
@@ -232,7 +294,6 @@ func (r *reader) rules(n ast.Node) {
 		}
 		return
 	}
-	seen := map[string]bool{}
 	for _, item := range list.Values {
 		text, ok := yamlfile.Scalar(item)
 		if !ok {
@@ -242,8 +303,8 @@ func (r *reader) rules(n ast.Node) {
 		rule, err := parseRule(text)
 		if err != nil {
 			r.wrong(item, "%v", err)
-		} else if text = RuleText(rule); !seen[text] { // a rule says the same if it is there twice
-			seen[text] = true
+		} else if text = RuleText(rule); !r.hasRule[text] { // a rule says the same if it is there twice
+			r.hasRule[text] = true
 			r.file.Rules = append(r.file.Rules, rule)
 		}
 	}

@@ -3,6 +3,7 @@
 package applyplan
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -65,6 +66,12 @@ var spellings = map[string]string{
 	"defaults":           replaced("kind: queue", "kind: queue\n    ack_wait: 30s\n    expire: none\n    max_deliveries: 0"),
 	"rule as in a shell": replaced("allow * publish,read >", "Allow  '*' read, publish '>'"),
 	"a rule twice":       replaced("  - member alice shop", "  - member alice shop\n  - member alice shop"),
+	"documents":          replaced("\n\n", "\n---\n", `  "007"`, "...\n---\nstreams:\n  007") + "---\n",
+	"empty documents":    "%YAML 1.1\n---\n---\n" + replaced("\n\n", "\n--- # a\n# b\n---\n...\n---\n---\n"),
+	"aliases":            replaced(`[">"]`, "[&all >]", `filter: ">"`, "filter: *all", `["*.new", orders]`, "&list\n    - &new *.new\n    - orders"),
+	"merge keys": "x-a: &a {max-age: 1d, partitions: 4}\nx-b: &b\n  <<: *a\n  partitions: 9\n  max_records: 1000\n" +
+		replaced("    partitions: 4\n", "", "max_records: 1000", "<<: [*a, *b]"),
+	"empty anchor": "x-a: &a\n" + replaced("sealed: true", "sealed: true\n    <<: *a"),
 	"JSON": `{"streams": {"orders": {"subjects": ["*.new", "orders"], "partitions": 4, "max_age": "7d", "max_bytes": 1e10, "max_records": 1000},
 		"007": {"subjects": [">"], "sealed": true}}, "consumers": {"mail": {"kind": "queue", "filter": ">", "backoff": ["1s", "1m"]}},
 		"rules": ["allow * publish,read >", "member alice shop"], "quotas":{"shop":{"publish_bytes":1048576}}}`,
@@ -101,9 +108,13 @@ func TestMistakes(t *testing.T) {
 		"streams:\n  a:\n    subjects: a, b":             "write a list of subjects as [a, b]",
 		"streams:\n  a:\n    subjects: “a”":              "has quotes",
 		"streams: {a: {keep_latest: 1, tier_after: 1d}}": "keep_latest excludes",
-		"streams: {a: &x {}, b: *x}":                     "anchor",
+		"streams: &x {a: *x}":                            "f:1: the alias *x has no complete anchor",
+		"x-a: &x {}\n---\nstreams: *x":                   "f:3: the alias *x",
+		"streams: {a: {<<: 1}}":                          "the value of << is a single value",
+		"defaults: &x {}":                                "begins with x-",
+		"streams:\n  &x a:\n  b:":                        "anchor",
 		"streams: {\"a\\e\": }":                          `a\x1b`,
-		"streams:\n---\nrules:":                          "f:3: a second document",
+		"streams:\n  a:\n---\nstreams:\n  a:":            "f:5: stream a is already defined at f:2",
 		"streams: \xff":                                  "f:1: it is not text in UTF-8",
 		"consumers: {a: }":                               "it has no filter",
 		"consumers: {a: {filter: a, ack_wait: 1s}}":      "add `kind: queue`",
@@ -145,5 +156,28 @@ func TestTokenInPlaceOfARight(t *testing.T) {
 	_, err := Parse("f", []byte("rules:\n- allow shop "+token+" a"))
 	if err == nil || strings.Contains(err.Error(), strings.ToLower(token[len(token)-20:])) || !strings.Contains(err.Error(), "a token") {
 		t.Errorf("got %v, want a refusal without the token", err)
+	}
+}
+
+func TestManyAnchors(t *testing.T) {
+	flat, nested := "streams:\n", "x-0: &a0 {}\n"
+	for i := range 200 {
+		flat += fmt.Sprintf("  s%d: &a%[1]d\n    max_age: &b 1d\n  t%[1]d: *a%[1]d\n", i)
+		nested += fmt.Sprintf("x-%d: &a%[1]d {<<: [*a%d, *a%[2]d]}\n", i+1, i)
+	}
+	if got := strings.Count(parsed(t, flat).Text(), "max_age: "); got != 400 {
+		t.Errorf("%d streams have the setting", got)
+	}
+	if _, err := Parse("f", []byte(nested+"streams: *a200")); err == nil || !strings.Contains(err.Error(), "expand to more than 8 MiB") {
+		t.Error(err)
+	}
+}
+
+func TestTextStaysText(t *testing.T) {
+	for _, text := range []string{"007", "no", "Off", "1e3", "0x1F", "1_000", "1.5", "12:30", "2026-01-02", "~", "null", "=", "<<"} {
+		want := fmt.Sprintf("streams:\n  a:\n    subjects: [%q]\n    partitions: 4\n\nconsumers:\n  \"no\":\n    filter: %[1]q\n", text)
+		if got := parsed(t, want).Text(); got != want {
+			t.Errorf("%s is written as\n%s", text, got)
+		}
 	}
 }

@@ -33,6 +33,9 @@ func tidy(b []byte) ([]byte, *yamlfile.Mistake) {
 }
 
 var (
+	anchor = regexp.MustCompile(`^&[^ ,\[\]{}]*`)
+	// alias matches no valid filter, because a wildcard is a whole token.
+	alias = regexp.MustCompile(`^\*[^.*, ][^ ]*$`)
 	// quotedValue matches a value in quotes.
 	quotedValue = regexp.MustCompile(`^(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')`)
 	// blockValue and flowValue match a plain value and what ends it, outside and inside of brackets.
@@ -40,7 +43,7 @@ var (
 	flowValue  = regexp.MustCompile(`^(.*?) *(?::(?: |$)| #|[,\[\]{}]|$)`)
 )
 
-// quoteWildcards puts quotes around each value of a line that is > or begins with *. depth counts the open brackets.
+// quoteWildcards puts quotes around each value of a line that is > or begins with the wildcard *. depth counts the open brackets.
 func quoteWildcards(line string, depth *int) string {
 	var out strings.Builder
 	for line != "" {
@@ -53,6 +56,8 @@ func quoteWildcards(line string, depth *int) string {
 		case (c == ']' || c == '}') && *depth > 0:
 			*depth--
 		case c == ' ' || c == ',' || c == ':' || strings.HasPrefix(line, "- "):
+		case c == '&':
+			n = len(anchor.FindString(line))
 		case c == '"' || c == '\'':
 			if n = len(quotedValue.FindString(line)); n == 0 {
 				n = len(line)
@@ -63,7 +68,7 @@ func quoteWildcards(line string, depth *int) string {
 				value = flowValue
 			}
 			n = max(1, value.FindStringSubmatchIndex(line)[3])
-			if c == '*' || line[:n] == ">" {
+			if c == '*' && !alias.MatchString(line[:n]) || line[:n] == ">" {
 				out.WriteString("'" + strings.ReplaceAll(line[:n], "'", "''") + "'")
 				line, n = line[n:], 0
 			}

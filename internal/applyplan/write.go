@@ -50,10 +50,7 @@ func (f *File) Text() string {
 
 // writeEntry writes a name with its settings. Several things with one name become a list.
 func writeEntry(b *strings.Builder, name string, all ...[]field) {
-	if name = quoteUnless(plainName, name); keyword.MatchString(name) {
-		name = strconv.Quote(name)
-	}
-	fmt.Fprintf(b, "  %s:\n", name)
+	fmt.Fprintf(b, "  %s:\n", quoteUnless(plainName, name))
 	for _, fields := range all {
 		if len(all) == 1 {
 			writeFields(b, "    ", fields)
@@ -68,7 +65,10 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 	for _, f := range fields {
 		var values []string
 		for _, text := range f.texts() {
-			values = append(values, quoteUnless(plainValue, text))
+			if f.free {
+				text = quoteUnless(plainValue, text)
+			}
+			values = append(values, text)
 		}
 		switch {
 		case len(values) == 0:
@@ -82,16 +82,17 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 	}
 }
 
-// These match the texts that need no quotes, and the names that other programs would not read as texts.
+// These match the texts that need no quotes, and the exceptions. In YAML 1.1 and 1.2, every other number, date or
+// special value begins with a character that is not a letter.
 var (
 	plainName  = regexp.MustCompile(`^[A-Za-z][\w.@/-]*$`)
-	plainValue = regexp.MustCompile(`^\w[\w.*>/-]*$`)
+	plainValue = regexp.MustCompile(`^[A-Za-z][\w.*>/-]*$`)
 	plainRule  = regexp.MustCompile(`^[\w.*>@/, -]*$`)
-	keyword    = regexp.MustCompile(`(?i)^(true|false|yes|no|on|off|y|n)$`)
+	keyword    = regexp.MustCompile(`(?i)^(true|false|yes|no|on|off|y|n|null|e-?\d+)$`)
 )
 
 func quoteUnless(plain *regexp.Regexp, text string) string {
-	if plain.MatchString(text) && !strings.EqualFold(text, "null") {
+	if plain.MatchString(text) && !keyword.MatchString(text) {
 		return text
 	}
 	return strconv.Quote(text)

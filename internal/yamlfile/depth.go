@@ -18,7 +18,7 @@ func checkDepth(tokens token.Tokens) *Mistake {
 	const bracket = -1
 	type level struct{ column, path int }
 	open := []level{{column: bracket}} // the first is the document
-	unclosed := 0                      // anchors, tags and empty list items: the parser may nest all that follows below one
+	unclosed := 0                      // tags, empty anchors and empty list items: the parser may nest all that follows below one
 	push := func(column int, key string) { open = append(open, level{column, open[len(open)-1].path + len(key)}) }
 	closeFrom := func(column int) {
 		for open[len(open)-1].column >= max(column, 0) {
@@ -51,7 +51,11 @@ func checkDepth(tokens token.Tokens) *Mistake {
 			}
 			closeFrom(column)
 			push(column, previous)
-		case token.AnchorType, token.TagType:
+		case token.AnchorType:
+			if !anchorsValue(t, open[len(open)-1].column) {
+				unclosed++
+			}
+		case token.TagType:
 			unclosed++
 		}
 		if len(open)-1+unclosed > maxDepth {
@@ -68,9 +72,24 @@ func checkDepth(tokens token.Tokens) *Mistake {
 
 // emptyItem reports whether t begins a list item that has no value.
 func emptyItem(t *token.Token) bool {
+	next := after(t)
+	return t.Type == token.SequenceEntryType && next != nil && next.Position.Column <= t.Position.Column
+}
+
+// anchorsValue reports whether the anchor t stands between a key at column and its value, so that it ends with that value.
+func anchorsValue(t *token.Token, column int) bool {
+	if t.Prev == nil || t.Prev.Type != token.MappingValueType || t.Prev.Position.Line != t.Position.Line || t.Next == nil {
+		return false
+	}
+	value := after(t.Next) // t.Next is the name
+	return value != nil && value.Position.Column > column
+}
+
+// after returns the next token that is not a comment, or nil.
+func after(t *token.Token) *token.Token {
 	next := t.Next
 	for next != nil && next.Type == token.CommentType {
 		next = next.Next
 	}
-	return t.Type == token.SequenceEntryType && next != nil && next.Position.Column <= t.Position.Column
+	return next
 }

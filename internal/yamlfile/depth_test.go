@@ -9,7 +9,7 @@ import (
 	"github.com/goccy/go-yaml/ast"
 )
 
-var nesting = []string{"[", " [ #]\n", " {a: #}\n", ` ["]",` + "\n", " [']',\n", "- ", "? ", "!t ", "&a\n", "- #\na:\n"}
+var nesting = []string{"[", " [ #]\n", " {a: #}\n", ` ["]",` + "\n", " [']',\n", "- ", "? ", "!t ", "&a\n", "a: &a\n", "a: &a ", "- #\na:\n"}
 
 func TestNestingLimit(t *testing.T) {
 	for _, level := range nesting {

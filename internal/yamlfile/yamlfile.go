@@ -13,6 +13,7 @@ import (
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
+	"github.com/goccy/go-yaml/token"
 
 	"github.com/tidewire/tidewire/internal/plaintext"
 )
@@ -65,20 +66,33 @@ func Parse(b []byte) (documents []ast.Node, bad *Mistake) {
 	if bad = checkDepth(tokens); bad != nil {
 		return nil, bad
 	}
-	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
-	if err != nil {
-		bad = explain(b, err)
-		bad.What = strings.ReplaceAll(bad.What, "\n", " ")
-		return nil, bad
-	}
-	for _, doc := range file.Docs {
-		switch doc.Body.(type) {
-		case nil, *ast.CommentGroupNode, *ast.DirectiveNode:
-		default:
-			documents = append(documents, doc.Body)
+	for _, part := range split(tokens) {
+		file, err := parser.Parse(part, 0, parser.AllowDuplicateMapKey())
+		if err != nil {
+			bad = explain(b, err)
+			bad.What = strings.ReplaceAll(bad.What, "\n", " ")
+			return nil, bad
+		}
+		for _, doc := range file.Docs {
+			switch doc.Body.(type) {
+			case nil, *ast.CommentGroupNode, *ast.DirectiveNode:
+			default:
+				documents = append(documents, doc.Body)
+			}
 		}
 	}
 	return documents, nil
+}
+
+// split cuts tokens after each ---, because the parser silently drops all that follows an empty document.
+func split(tokens token.Tokens) (parts []token.Tokens) {
+	start := 0
+	for i, t := range tokens {
+		if t.Type == token.DocumentHeaderType || i == len(tokens)-1 {
+			parts, start = append(parts, tokens[start:i+1:i+1]), i+1
+		}
+	}
+	return parts
 }
 
 // bracketed matches a value like [::1]:7420.
@@ -117,8 +131,7 @@ func explain(b []byte, err error) *Mistake {
 	return m
 }
 
-// Scalar returns the text of a plain value. It refuses anchors, aliases and tags: these files do not need them, and nested
-// aliases can expand to a huge document.
+// Scalar returns the text of a plain value. It refuses tags, and anchors and aliases that Resolve has not replaced.
 func Scalar(n ast.Node) (string, bool) {
 	switch n := n.(type) {
 	case *ast.StringNode:

@@ -40,6 +40,10 @@ or next). With kind: queue, it also has ack_wait, max_deliveries, backoff and de
 quota has the limits of tidewire quota set. A missing key means its default, but a stream
 keeps its partitions and replicas.
 
+Several -f, and several documents in a file, count as one file that defines each name once.
+Anchors and merge keys (<<) work within a document. Top-level keys that begin with x- are
+ignored, so they can hold anchors.
+
 The command checks the whole file before it changes anything, and asks before any loss. It
 removes what the file lacks only with --prune, and only for the sections that the file has.
 If it fails or is interrupted, run it again: it makes the changes that are left.`
@@ -71,7 +75,7 @@ type changeJSON struct {
 
 // applyFlags are the flags of apply.
 type applyFlags struct {
-	file          string
+	files         []string
 	dryRun, prune bool
 	yes           cli.Answer
 }
@@ -85,13 +89,13 @@ func Command(a *cli.App) *cobra.Command {
 		Use:     "apply -f FILE",
 		Short:   "Make streams, consumers, rules and quotas match a file",
 		Long:    applyLong,
-		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f cluster.yaml\n  tidewire apply -f cluster.yaml --prune --yes",
+		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f streams.yaml -f acls.yaml\n  tidewire apply -f cluster.yaml --prune --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if f.file == "" {
+			if len(f.files) == 0 || slices.Contains(f.files, "") {
 				return cli.Usage(c, errors.New("the file is missing: give -f FILE, or -f - for standard input"))
 			}
-			want, err := readWanted(a, f.file)
+			want, err := readWanted(a, f.files)
 			if err != nil {
 				return err
 			}
@@ -99,11 +103,11 @@ func Command(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
-	c.Flags().FuncP("file", "f", "the YAML `FILE`; - for standard input", func(name string) error {
-		if f.file != "" {
-			return errors.New("there is already a file: apply one at a time")
+	c.Flags().FuncP("file", "f", "the YAML `FILE`; - for standard input; repeatable", func(name string) error {
+		if slices.Contains(f.files, name) {
+			return errors.New("this file is given twice")
 		}
-		f.file = name
+		f.files = append(f.files, name)
 		return nil
 	})
 	_ = c.MarkFlagFilename("file", "yaml", "yml") // fails for unknown flags alone
@@ -117,30 +121,51 @@ func Command(a *cli.App) *cobra.Command {
 // notApplied begins each error that comes before the first change.
 const notApplied = "nothing was changed"
 
-// readWanted reads the file called name, or standard input for -.
-func readWanted(a *cli.App, name string) (want *applyplan.File, err error) {
+// readWanted reads the files, and warns of filters with a comma.
+func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 	wrong := func(err error) error {
 		return &problem.Error{ID: explain.WrongFile, What: notApplied, Err: err, Code: problem.ExitConfig}
 	}
-	in := a.In
+	var sources []applyplan.Source
+	for _, name := range names {
+		s, err := readSource(a.In, name)
+		if err != nil {
+			return nil, wrong(err)
+		}
+		sources = append(sources, s)
+	}
+	want, err := applyplan.ParseAll(sources...)
+	if err != nil {
+		return nil, wrong(err)
+	}
+	for _, s := range want.Streams {
+		for _, filter := range s.Subjects {
+			a.WarnOfComma(filter, "write a list, as in subjects: [a, b]")
+		}
+	}
+	for _, c := range want.Consumers {
+		a.WarnOfComma(c.Filter, "use a wildcard")
+	}
+	for _, r := range want.Rules {
+		a.WarnOfComma(r.Subject, "write a rule for each")
+	}
+	return want, nil
+}
+
+// readSource reads the file called name, or in for -.
+func readSource(in io.Reader, name string) (applyplan.Source, error) {
 	if name == "-" {
 		name = "standard input"
 	} else {
 		file, err := os.Open(name)
 		if err != nil {
-			return nil, wrong(err)
+			return applyplan.Source{}, err
 		}
 		defer file.Close()
 		in = file
 	}
 	b, err := io.ReadAll(io.LimitReader(in, applyplan.MaxFileBytes+1))
-	if err == nil {
-		want, err = applyplan.Parse(name, b)
-	}
-	if err != nil {
-		return nil, wrong(err)
-	}
-	return want, nil
+	return applyplan.Source{Name: name, Text: b}, err
 }
 
 // apply plans the changes, checks them, asks, and makes them.
