@@ -49,6 +49,7 @@ func TestSubPresentFromWhatIsGone(t *testing.T) {
 	if r.code != problem.ExitError || !strings.HasSuffix(r.out, "\n4999\n") {
 		t.Errorf("exit code %d: %s", r.code, r.err)
 	}
+	c.fails(problem.ExitError, []string{"sub", "s", "--from", "5", "--until", "5"}, "missing: ")
 }
 
 // Keys get new values during an export, and the stream removes the old ones before the export reaches them. It still has every key.

@@ -63,7 +63,7 @@ var selectors = map[string][]string{
 	"consumer seek":     {"partition", "stream"},
 	"stream purge":      {"id", "key", "partition", "subject"},
 	"stream undelete":   {"id"},
-	"sub":               {"as", "queue"},
+	"sub":               {"as", "partition", "queue"},
 }
 
 // RefuseRepeats makes the selectors refuse a second value.

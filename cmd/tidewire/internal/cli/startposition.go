@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -19,6 +20,9 @@ type Place struct {
 	Local time.Time // the time, if it was given without a zone
 	Year  bool      // the offset may be meant as a year
 }
+
+// ErrNoPlace is wrapped by the error of ParseFrom for a text that resembles none of its forms.
+var ErrNoPlace = errors.New("is not a starting point")
 
 func placeAt(t time.Time) Place { return Place{Start: client.FromTime(t), Since: t} }
 
@@ -92,8 +96,8 @@ func ParseFrom(s string, now time.Time) (Place, error) {
 			return Place{}, fmt.Errorf("--from %q names its time zone: write it as an offset, such as +01:00, or as Z for UTC", s)
 		}
 	}
-	return Place{}, fmt.Errorf("--from %q is not a starting point: give first, last, next, an offset (4711), "+
-		"a time (2026-01-02T15:04:05Z, 2026-01-02 15:04, yesterday, @1767366245) or how long ago (10m)", s)
+	return Place{}, fmt.Errorf("--from %q %w: give first, last, next, an offset (4711), "+
+		"a time (2026-01-02T15:04:05Z, 2026-01-02 15:04, yesterday, @1767366245) or how long ago (10m)", s, ErrNoPlace)
 }
 
 // dateIn is the date or time, as ParseFrom reads it, that digits seem to mean: 20261218 or 202612181000. "" if they do not.

@@ -36,10 +36,16 @@ so on stderr. If FILTER has no wildcards, the command then ends.
   first       the oldest record kept (default)
   last        the newest record in each partition that matches
   next        what is published from now on
-  4711        that offset (the filter must select one partition); also offset:4711
+  4711        that offset (with several partitions, give --partition); also offset:4711
   10m         what was stored in the last ten minutes; 36h, 7d, 1h ago
   2026-01-02T15:04:05Z  what was stored since then; also 2026-01-02 15:04, 2026-01-02,
               yesterday, @1767366245. Without Z or +01:00 it is in this machine's time zone
+
+--until says where to end, in the same forms, and is inclusive: --from 7 --until 7 prints the
+record at offset 7. A time is when the cluster stored a record, and +10m means ten minutes
+from now. The command waits for an offset or a time in the future, unless you give --no-follow.
+
+--partition 3 reads one partition. If FILTER selects several streams, write orders/3.
 
 --last 10 begins with the last ten records that match, from all partitions together, the
 oldest first.
@@ -54,7 +60,7 @@ Exit codes:
   0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
   1    reading failed, or the stream or some records are missing; stderr says which
   2    wrong usage
-  130  you pressed Ctrl-C before --count or --no-follow was done
+  130  you pressed Ctrl-C before --count, --until or --no-follow was done
 
 --format says what is printed of each record, as kcat does; default '%v\n':
 ` + formatHelp
@@ -66,7 +72,8 @@ const subExample = `  tidewire sub orders.new
   tidewire sub 'orders.>' --as billing
   tidewire sub 'jobs.>' --queue workers --count 1
   tidewire sub '>' --format '%t %s %o %v\n' --from next
-  tidewire sub orders.new --from 4711 --count 1 --json | jq .value`
+  tidewire sub 'orders.>' --from 2h --until 1h
+  tidewire sub '>' --partition orders/3 --from 4711 --until 4711 --json`
 
 type sub struct {
 	*cli.Connection
@@ -80,6 +87,10 @@ type sub struct {
 	quiet    bool
 	as       string // of a consumer
 	queue    string
+
+	partition partitionFlag
+	untilText string
+	until     bound
 
 	losses map[string]bool // those that were printed; a node reports one again after a reconnect
 }
@@ -98,6 +109,8 @@ func SubCommand(a *cli.App) *cobra.Command {
 	v.Connection = a.ReadingConnection(c)
 	f := c.Flags()
 	f.StringVar(&v.from, "from", "first", "`WHERE` to begin: first, last, next, an offset, a time or how long ago")
+	f.StringVar(&v.untilText, "until", "", "`WHERE` to end, inclusive: an offset, a time, how long ago, or +10m from now")
+	f.Var(&v.partition, "partition", "read only partition `N`; STREAM/N if the filter selects several streams")
 	f.Uint64Var(&v.last, "last", 0, "begin with the last `N` records that match")
 	f.Uint64Var(&v.count, "count", 0, "end after `N` records")
 	f.BoolVar(&v.noFollow, "no-follow", false, "end with the newest record there is now, one partition after the other")
@@ -108,6 +121,8 @@ func SubCommand(a *cli.App) *cobra.Command {
 	a.ProgressFlags(c)
 	v.CompleteSubjects(c, false)
 	_ = c.RegisterFlagCompletionFunc("from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+	_ = c.RegisterFlagCompletionFunc("until", cobra.NoFileCompletions)
+	_ = c.RegisterFlagCompletionFunc("partition", v.completePartitions)
 	v.view = a.View(c, recordShown{}, cli.FormatText, cli.FormatWide, cli.FormatJSON)
 	f.BoolVar(&v.quiet, "quiet", false, "say nothing on stderr but errors")
 	return c
@@ -117,7 +132,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	if err := wire.ValidFilter(filter); err != nil {
 		return cli.Usage(c, err)
 	}
-	start, err := v.begin(time.Now())
+	start, err := v.parseRange(c, time.Now())
 	if err != nil {
 		return cli.Usage(c, err)
 	}
@@ -154,6 +169,12 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	if v.noFollow && v.from == "next" {
 		return cli.Usage(c, errors.New("--no-follow would print nothing of what is published from now on"))
 	}
+	if v.atLeader && v.onePartition() {
+		return cli.Usage(c, errors.New("--at-leader excludes --partition, and --until with an offset"))
+	}
+	if !v.quiet {
+		v.App.WarnOfComma(filter, cli.UseWildcard)
+	}
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
 	cl, err := v.Connect(ctx)
@@ -161,11 +182,12 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 		return err
 	}
 	defer cl.Close()
+	v.noteZone(ctx)
 	if v.as != "" || v.queue != "" {
 		defer v.WatchLeaders(cl.Unreachable)()
 		return v.readShared(ctx, cl, filter, start, write)
 	}
-	if v.noFollow || v.last > 0 {
+	if v.noFollow || v.last > 0 || v.onePartition() {
 		return v.readPresent(ctx, cl, filter, start, write)
 	}
 	return v.follow(ctx, cl, filter, start, nil, write)
@@ -182,23 +204,32 @@ func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, star
 		return &problem.Error{ID: explain.ReadingStopped, What: fmt.Sprintf("cannot read %s", filter), Err: err}
 	}
 	defer s.Close()
-	return v.read(ctx, filter, func(yield func(client.Record, error) bool) {
-		if before != nil {
-			for r, err := range before {
-				if !yield(r, err) {
-					return
-				}
+	return v.read(ctx, filter, concat(before, v.until.subscribed(ctx, s)), write)
+}
+
+// concat yields the records of first, which may be nil, and then those of second.
+func concat(first, second iter.Seq2[client.Record, error]) iter.Seq2[client.Record, error] {
+	if first == nil {
+		return second
+	}
+	return func(yield func(client.Record, error) bool) {
+		for r, err := range first {
+			if !yield(r, err) {
+				return
 			}
 		}
-		s.All(ctx)(yield)
-	}, write)
+		second(yield)
+	}
 }
+
+// onePartition reports whether the flags limit the reading to one partition.
+func (v *sub) onePartition() bool { return v.partition.text != "" || v.until.end > 0 }
 
 func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption) (*client.Subscription, error) {
 	ctx, cancel := v.Request(ctx)
 	defer cancel()
 	if offset, err := strconv.ParseUint(v.from, 10, 64); err == nil {
-		streams, err := servedStreams(ctx, v.Connection, cl, filter)
+		streams, err := v.servedStreams(ctx, cl, filter)
 		if err == nil {
 			err = checkOffset(streams, filter, offset)
 		}
@@ -230,20 +261,11 @@ func (v *sub) sayIfNone(ctx context.Context, cl *client.Client, filter string) {
 // checkOffset refuses an offset that names no place: of several partitions, or behind the end.
 func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 	const elsewhere = "first, last, next, or a time (10m, 2026-01-02T15:04:05Z)"
-	var of *client.Stream
-	partitions := 0
-	for i := range streams {
-		of = &streams[i]
-		partitions += len(of.Partitions)
+	err := checkOnePartition(streams, fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)), "--from "+elsewhere)
+	if err != nil || len(streams) == 0 || len(streams[0].Partitions) == 0 {
+		return err
 	}
-	if partitions > 1 {
-		return &problem.Error{ID: explain.OffsetOfMany, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
-			Err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
-			Todo: "give --from " + elsewhere + "; an offset goes with a filter that selects one stream of one partition: see `tidewire stream ls`"}
-	}
-	if of == nil || len(of.Partitions) == 0 {
-		return nil
-	}
+	of := &streams[0]
 	p := of.Partitions[0]
 	if p.Leader == 0 {
 		return errNotServed(of, &p)
@@ -255,6 +277,19 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
 	}
 	return nil
+}
+
+// checkOnePartition refuses an offset if streams have several partitions. instead is what the user can give in its place.
+func checkOnePartition(streams []client.Stream, what, instead string) error {
+	partitions := 0
+	for i := range streams {
+		partitions += len(streams[i].Partitions)
+	}
+	if partitions <= 1 {
+		return nil
+	}
+	return &problem.Error{ID: explain.OffsetOfMany, What: what, Err: fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
+		Todo: "choose one with --partition, or give " + instead}
 }
 
 // captures reports whether some subject is both the stream's and matched by filter.
@@ -316,15 +351,18 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		}
 		fmt.Fprintf(v.App.Err, "%s%s, %s in %s\n", prose.Plural(records, "record"), of, prose.Size(bytes), prose.Span(took))
 	}
+	bounded := v.noFollow || v.until.given()
 	switch {
 	case failed != nil:
 		return failed
 	case damaged:
 		return problem.Silent(problem.ExitError)
-	case ctx.Err() != nil && (records < v.count || v.noFollow):
+	case ctx.Err() != nil && (records < v.count || bounded):
 		return problem.Silent(problem.ExitInterrupted)
-	case v.noFollow && records < v.count:
+	case bounded && records < v.count:
 		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
+	case v.until.given() && records == 0 && !v.quiet:
+		fmt.Fprintf(v.App.Err, "no record in this range matches %s; compaction, expiry and erasure leave offsets without a record\n", filter)
 	}
 	return nil
 }
@@ -357,18 +395,27 @@ func (v *sub) passable(err error) bool {
 	return true
 }
 
-// begin parses --from, and replaces it with the plain word or offset. At a terminal, begin refuses a number like 2026, because it may
-// be a year, and prints the time zone that it assumes. For a program, such a number is an offset.
-func (v *sub) begin(now time.Time) (client.Start, error) {
+// parseRange parses --from and --until, and replaces --from with the plain word or offset.
+func (v *sub) parseRange(c *cobra.Command, now time.Time) (client.Start, error) {
 	at, err := cli.ParseFrom(v.from, now)
-	switch {
-	case err != nil:
-		return client.Start{}, err
-	case at.Year && v.App.Width > 0:
-		return client.Start{}, fmt.Errorf("--from %s may be an offset or a year: write offset:%[1]s or %[1]s-01-01", at.Word)
-	case !at.Local.IsZero() && v.App.Terminal && !v.quiet:
-		fmt.Fprintf(v.App.Err, "reading from %s, in this machine's time zone; for UTC, end the time with Z\n", at.Local.Format(time.RFC3339))
+	if err == nil {
+		err = v.clarify("from", at)
 	}
-	v.from = at.Word
-	return at.Start, nil
+	if err == nil && c.Flags().Changed("until") {
+		v.until, err = v.parseUntil(at, now)
+	}
+	v.from, v.noFollow = at.Word, v.noFollow || v.until.over(now)
+	return at.Start, err
+}
+
+// clarify refuses a number like 2026 at a terminal, because it may be a year, and prints the time zone that it assumes.
+// In a script, such a number is an offset.
+func (v *sub) clarify(flag string, at cli.Place) error {
+	switch {
+	case at.Year && v.App.Width > 0:
+		return fmt.Errorf("--%s %s may be an offset or a year: write offset:%[2]s or %[2]s-01-01", flag, at.Word)
+	case !at.Local.IsZero() && v.App.Terminal && !v.quiet:
+		fmt.Fprintf(v.App.Err, "reading %s %s, in this machine's time zone; for UTC, end the time with Z\n", flag, at.Local.Format(time.RFC3339))
+	}
+	return nil
 }

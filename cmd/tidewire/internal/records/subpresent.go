@@ -16,25 +16,32 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
-
-// checksumRetries is how often records are asked for again that were damaged on the way.
-const checksumRetries = 3
 
 // readPresent prints what filter selects of what there is now, or the last of that, and goes on with what follows unless told not to.
 func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte) error {
 	asking, cancel := v.Request(ctx)
 	defer cancel()
 	from := func(*client.Stream, uint32) client.Start { return start }
-	streams, err := servedStreams(asking, v.Connection, cl, filter)
+	streams, err := v.servedStreams(asking, cl, filter)
 	if err == nil && (v.last > 0 || v.from == "last") {
 		if from, err = lastOf(asking, cl, filter, int(max(v.last, 1))); err == nil {
-			streams, err = servedStreams(asking, v.Connection, cl, filter) // the last records may be newer than the first ends
+			streams, err = v.servedStreams(asking, cl, filter) // the last records may be newer than the first ends
 		}
 	}
 	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
-		err = checkOffset(streams, filter, offset)
+		if err = checkOffset(streams, filter, offset); err == nil && len(streams) > 0 {
+			p := &streams[0].Partitions[0]
+			p.LogStart = min(p.LogStart, offset) // so a range that retention has deleted is reported as missing
+		}
+	}
+	if err == nil && v.until.end > 0 {
+		err = checkOnePartition(streams, fmt.Sprintf("cannot read %s until offset %s", filter, prose.Count(v.until.end-1)), "--until a time")
+	}
+	if err == nil {
+		err = v.until.clip(ctx, v.Connection, cl, streams, filter)
 	}
 	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err
@@ -42,11 +49,11 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
-	if v.noFollow && len(streams) == 0 {
+	if (v.noFollow || v.until.end > 0) && len(streams) == 0 {
 		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter, Err: fmt.Errorf("no stream captures %s", filter)}
 	}
 	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
-	if v.noFollow {
+	if v.noFollow && !v.until.given() {
 		replaces = func(st *client.Stream) bool { return mayKeepLatest(ctx, v.Connection, st) }
 	}
 	records := present(ctx, cl, streams, filter, from, replaces)
@@ -54,7 +61,18 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		records = newest(records, int(v.last))
 	}
 	if v.noFollow {
+		v.noteRestoring(ctx, streams)
 		return v.read(ctx, filter, records, write)
+	}
+	if v.onePartition() {
+		st, p := &streams[0], streams[0].Partitions[0]
+		if v.until.end > p.HighWatermark && !v.quiet {
+			fmt.Fprintf(v.App.Err, "the next record of %s/%d gets offset %s; waiting for offset %s\n", st.Name, p.Number, prose.Count(p.HighWatermark), prose.Count(v.until.end-1))
+		}
+		defer v.WatchLeaders(cl.Unreachable)()
+		pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter}
+		pages.seek(p.HighWatermark)
+		return v.read(ctx, filter, concat(records, v.until.polled(ctx, pages)), write)
 	}
 	var ends []client.Position // of what is present
 	for i := range streams {
@@ -188,31 +206,16 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 		yield(client.Record{}, errNotServed(st, p))
 		return false
 	}
-	garbled := 0
-	for next, end := p.LogStart, p.HighWatermark; next < end; {
-		got, err := cl.Fetch(ctx, st.Name, p.Number, at, client.Matching(filter))
-		if err != nil {
-			e, _ := errors.AsType[*client.Error](err)
-			gone := errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrDataLoss)
-			switch {
-			case errors.Is(err, client.ErrChecksum) && garbled < checksumRetries:
-				garbled++
-			case gone && (e.Value > next || e.Value == next && at != client.FromOffset(next)): // or it was asked for what lies before next
-				next = e.Value
-				at = client.FromOffset(next)
-			case errors.Is(err, client.ErrDenied): // run says what the user can do
-				yield(client.Record{}, err)
-				return false
-			default:
-				yield(client.Record{}, fmt.Errorf("%s: %s", st.Name, cli.Reason(err)))
-				return false
-			}
-			if !yield(client.Record{}, err) {
-				return false
-			}
+	pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter, at: at, next: p.LogStart}
+	for end := p.HighWatermark; pages.next < end; {
+		got, more := pages.fetch(ctx, yield)
+		if !more {
+			return false
+		}
+		if got == nil {
 			continue
 		}
-		garbled = 0
+		next := pages.next
 		if got.HighWatermark > end && next+uint64(len(got.Records)) < got.Next && replaced() {
 			end = got.HighWatermark
 		}
@@ -229,15 +232,20 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, end-1))
 			return false
 		}
-		next = got.Next
-		at = client.FromOffset(next)
+		pages.seek(got.Next)
 	}
 	return true
 }
 
 // servedStreams is the function served, but fails if a partition that filter selects still has no leader when the time of ctx is over.
-func servedStreams(ctx context.Context, cn *cli.Connection, cl *client.Client, filter string) ([]client.Stream, error) {
-	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) { return cl.StreamsMatching(ctx, filter) })
+func (v *sub) servedStreams(ctx context.Context, cl *client.Client, filter string) ([]client.Stream, error) {
+	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) {
+		streams, err := cl.StreamsMatching(ctx, filter)
+		if err != nil {
+			return nil, err
+		}
+		return v.partition.narrow(streams, filter)
+	})
 	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return streams, err
 	}
@@ -245,7 +253,7 @@ func servedStreams(ctx context.Context, cn *cli.Connection, cl *client.Client, f
 		st := &streams[i]
 		for j := range st.Partitions {
 			if p := &st.Partitions[j]; p.Leader == 0 {
-				return nil, whyNotServed(context.WithoutCancel(ctx), cn, cl, st, p)
+				return nil, whyNotServed(context.WithoutCancel(ctx), v.Connection, cl, st, p)
 			}
 		}
 	}

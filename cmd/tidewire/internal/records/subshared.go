@@ -30,6 +30,8 @@ func (v *sub) checkShared(c *cobra.Command) error {
 		return nil
 	case c.Flags().Changed("as") && c.Flags().Changed("queue"):
 		return errors.New("--as and --queue exclude each other")
+	case v.partition.text != "" || c.Flags().Changed("until"):
+		return fmt.Errorf("%s shares all partitions with the other members, so it excludes --partition and --until", flag)
 	case v.last > 0 || v.noFollow:
 		return fmt.Errorf("%s goes on where the others stopped: --last and --no-follow do not fit", flag)
 	}
@@ -43,7 +45,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 	var err error
 	if offset, number := strconv.ParseUint(v.from, 10, 64); number == nil {
 		var streams []client.Stream
-		if streams, err = servedStreams(asking, v.Connection, cl, filter); err == nil {
+		if streams, err = v.servedStreams(asking, cl, filter); err == nil {
 			err = checkOffset(streams, filter, offset)
 		}
 	}
