@@ -126,8 +126,8 @@ func TestApplyWithFewRights(t *testing.T) {
 		"streams: {blind: {subjects: blind}}\nconsumers: {c: {filter: blind}}": "TW-1007",
 		own + "  mail: {kind: queue, filter: orders.>, dead_letter: jobs.a}":   "may not publish",
 		"streams: {a: {subjects: orders.a}, b: {subjects: orders.b}}":          "shop would have more than 1 stream",
-		own + "rules: []":                         "rules need the right admin",
-		own + "quotas: {shop: {streams: 9}}":      "quotas need the right admin",
+		own + "rules: []":                         "rules need the admin permission",
+		own + "quotas: {shop: {streams: 9}}":      "quotas need the admin permission",
 		own + "  spy: {filter: jobs.>}":           "TW-1007",
 		"streams: {a: {subjects: orders.a}, b: }": "TW-1007",
 	} {

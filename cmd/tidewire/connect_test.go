@@ -96,7 +96,7 @@ func TestRefusalIsTold(t *testing.T) {
 	refused(c, "pub orders two", "error TW-4010: the record was not stored", "why: no ack came for 3.50 s: the disk is almost full", advice)
 	refused(c, "pub nowhere two", "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
 	refused(c.typing("1\n2\n"), "pub orders", "error TW-4010: not every line was stored", "no ack came for 3.50 s: the disk is almost full",
-		"no line is stored; go on from line 1", "Free space, shorten the retention")
+		"no line is stored; continue from line 1", "Free space, shorten the retention")
 	for _, args := range []string{"pub --subject orders", "pub --subject orders --in-flight 1", "pub --subject orders --rate 1000 --connections 3", "rtt --subject orders", "pub --subject nowhere"} {
 		refused(c, "bench "+args, "error TW-4010: the benchmark did not finish", "the disk is almost full", advice)
 	}

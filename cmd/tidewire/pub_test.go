@@ -128,7 +128,7 @@ func TestPubRefused(t *testing.T) {
 	for _, n := range []int{2 << 20, limit + 1} {
 		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
 		over.fails(problem.ExitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
-			"the lines behind it were not published", "split it", "line 1 is stored; go on from line 2")
+			"the lines after it were not published", "split it", "line 1 is stored; continue from line 2")
 	}
 	c.typing(strings.Repeat("x", limit)+"\n").ok("pub", "a", "-")
 	if got := c.ok("sub", "a", "--count", "2"); got != "fine\nfine\n" {
@@ -174,7 +174,7 @@ func TestPubFromJSON(t *testing.T) {
 	}
 
 	to.typing(printed+"hello\n"+printed).fails(problem.ExitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
-		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; go on from line 4")
+		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; continue from line 4")
 	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
 	to.typing(strings.Repeat(" ", recordjson.MaxLineBytes+1)).fails(problem.ExitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
 	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
@@ -212,12 +212,12 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 	if code != problem.ExitError || time.Since(began) > time.Minute {
 		t.Errorf("exit code %d after %v", code, time.Since(began))
 	}
-	for _, want := range []string{"not every line was stored", "lines 1-3 are stored; go on from line 4", "tidewire stream create NAME --subject s"} {
+	for _, want := range []string{"not every line was stored", "lines 1-3 are stored; continue from line 4", "tidewire stream create NAME --subject s"} {
 		if !strings.Contains(stderr.String(), want) {
 			t.Errorf("stderr lacks %q:\n%s", want, stderr.String())
 		}
 	}
-	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-"}, "no line is stored; go on from line 1", "--subject nowhere.x")
+	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-"}, "no line is stored; continue from line 1", "--subject nowhere.x")
 	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-", "-o", "json"}, `"stored_lines": 0`, `"next_line": 1`)
 	c.ok("stream", "create", "t")
 	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(problem.ExitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)

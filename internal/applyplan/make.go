@@ -173,7 +173,7 @@ func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
 		case d.Key == "partitions" && s.Partitions < has.Partitions:
 			p.refuse(step.Thing, "has %s partitions, and cannot have fewer: %s", d.From, anew)
 		case d.Key == "partitions" && has.KeepLatest > 0:
-			p.refuse(step.Thing, "keeps the newest records of each key, so it cannot get more partitions: %s", anew)
+			p.refuse(step.Thing, "is compacted, so it cannot get more partitions: %s", anew)
 		case d.Key == "keep_latest" && (has.KeepLatest == 0 || s.KeepLatest == 0):
 			p.refuse(step.Thing, "cannot change keep_latest from %s to %s: %s", d.From, d.To, anew)
 		}
@@ -376,7 +376,7 @@ func (p *planner) quotas() (raised, set, removals []Step) {
 		}
 	}
 	if all := slices.Concat(raised, set, removals); len(all) > 0 && len(p.now.Rules) == 0 {
-		p.refuse(all[0].Thing, "differs, but quotas need the right admin on >: remove the section quotas, or let an administrator apply the file")
+		p.refuse(all[0].Thing, "differs, but quotas need the admin permission on >: remove the section quotas, or let an administrator apply the file")
 	}
 	return raised, set, removals
 }

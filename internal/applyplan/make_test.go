@@ -55,7 +55,7 @@ func TestMake(t *testing.T) {
 		{"two streams swap", "streams: {a: {subjects: x}, b: {subjects: y}}", "streams: {a: {subjects: y}, b: {subjects: x}}", "stream a would capture a subject that stream b captures: apply…"},
 		{"the file overlaps", "streams:", "streams: {a: , b: {subjects: a.b}}", "stream b would capture a subject that stream a captures: give…"},
 		{"a store stays one", "streams: {a: {keep_latest: 1}}", "streams: {a: }", "stream a cannot change keep_latest from 1 to none…"},
-		{"a store has one partition", "streams: {a: {keep_latest: 1}}", "streams: {a: {keep_latest: 1, partitions: 2}}", "stream a keeps the newest records…"},
+		{"a store has one partition", "streams: {a: {keep_latest: 1}}", "streams: {a: {keep_latest: 1, partitions: 2}}", "stream a is compacted…"},
 		{"sealed", "streams: {a: {sealed: true}}", "streams: {a: {sealed: true, max_age: 1d}}", "stream a cannot change max_age from none to 1d: it is sealed"},
 		{"a consumer needs a stream", "streams: {a: }", "streams:\nconsumers: {c: {filter: a}}", "consumer c reads a, but no stream captures that…"},
 		{"a stream has a name once", "streams: {a: }", "consumers: {c: [{filter: a.x}, {filter: a.y}]}", "consumer c is in the file twice…"},

@@ -14,7 +14,7 @@ func (p *planner) rules() (steps []Step) {
 		return nil
 	}
 	if len(p.now.Rules) == 0 {
-		p.mistakes = append(p.mistakes, "rules need the right admin on >: remove the section rules, or let an administrator apply the file")
+		p.mistakes = append(p.mistakes, "rules need the admin permission on >: remove the section rules, or let an administrator apply the file")
 		return nil
 	}
 	next, had, wanted := slices.Clone(p.want.Rules), map[string]bool{}, map[string]bool{}
@@ -41,16 +41,16 @@ func (p *planner) rules() (steps []Step) {
 	case len(steps) == 0:
 		return nil
 	case len(next) > auth.MaxRules:
-		mistake = fmt.Sprintf("there would be %d rules, and the limit is %d: give a right to a role instead of to each client", len(next), auth.MaxRules)
+		mistake = fmt.Sprintf("there would be %d rules, and the limit is %d: give a permission to a role instead of to each client", len(next), auth.MaxRules)
 	case !auth.Administered(next):
 		mistake = "with these rules nobody could change the rules any more: allow somebody admin on >, and do not deny it"
 	case p.now.User != "" && !auth.Administers(next, p.now.User):
-		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your right admin on >, or let another administrator apply the file", p.now.User)
+		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your admin permission on >, or let another administrator apply the file", p.now.User)
 	default:
 		if ordered, ok := orderRules(steps, p.now.Rules, next, p.now.User); ok {
 			return ordered
 		}
-		mistake = "in every order that was tried, these changes of rules give a client too many rights for a moment, lock you out, or need too many rules: apply them in two parts"
+		mistake = "in every order that was tried, these changes of rules give a client too many permissions for a moment, lock you out, or need too many rules: apply them in two parts"
 	}
 	p.mistakes = append(p.mistakes, mistake)
 	return nil

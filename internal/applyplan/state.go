@@ -60,7 +60,7 @@ func Export(now *State) (f *File, notes []string) {
 		}
 	}
 	if !seesRules {
-		return f, append(notes, "the rules and quotas are left out: they need the right admin on >")
+		return f, append(notes, "the rules and quotas are left out: they need the admin permission on >")
 	}
 	for _, r := range now.Rules {
 		f.Rules = append(f.Rules, r.Normal())

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/internal/streamsettings"
 )
 
-var applyLong = `Make the streams, consumers, queues, rules and quotas of a cluster match a YAML file.
+var applyLong = `Make the streams, consumer groups, queues, ACLs and quotas of a cluster match a YAML file.
 tidewire export writes such a file. Each section may be missing:
 
   streams:
@@ -87,7 +87,7 @@ func Command(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:     "apply -f FILE",
-		Short:   "Make streams, consumers, rules and quotas match a file",
+		Short:   "Make streams, consumers, ACLs and quotas match a file",
 		Long:    applyLong,
 		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f streams.yaml -f acls.yaml\n  tidewire apply -f cluster.yaml --prune --yes",
 		Args:    cobra.NoArgs,

@@ -136,13 +136,13 @@ func checkStep(ctx context.Context, cn *cli.Connection, s *applyplan.Step, earli
 		return checkStream(ctx, cn, what, s, earlier, protected)
 	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
 		for _, c := range s.Removed {
-			warning += "Its positions are lost. " + cli.ConsumerUse(c) + "\n"
+			warning += "Its committed offsets are lost. " + cli.ConsumerUse(c) + "\n"
 		}
 		return strings.TrimSpace(warning), nil
 	case s.Kind == applyplan.KindConsumer:
 		return consumerRisks(s), mayUse(ctx, cn, what, s)
 	case s.Kind == applyplan.KindRule && s.Action == applyplan.Remove:
-		return "The rights of clients change at once.", nil
+		return "The permissions of clients change at once.", nil
 	case s.Action == applyplan.Remove:
 		return "Its limits end at once.", nil
 	}
@@ -176,7 +176,7 @@ func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyp
 	if s.Action == applyplan.Remove {
 		warning = streamops.RemovedRecords(&st, streamops.ArchivedText(now), false)
 		if len(s.Consumers) > 0 {
-			warning = strings.TrimSpace(warning) + "\nThe positions of these consumers go with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
+			warning = strings.TrimSpace(warning) + "\nThe committed offsets of these consumers are deleted with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
 		}
 		return warning, nil
 	}
@@ -217,7 +217,7 @@ func consumerRisks(s *applyplan.Step) string {
 		return ""
 	}
 	if was := old.Expire.AsDuration(); c.Expire > 0 && (was == 0 || c.Expire < was) {
-		risks = append(risks, fmt.Sprintf("The cluster forgets it and its positions if no program uses it for %s.", prose.Duration(c.Expire)))
+		risks = append(risks, fmt.Sprintf("The cluster deletes it and its committed offsets if no client uses it for %s.", prose.Duration(c.Expire)))
 	}
 	was := uint64(old.Queue.GetMaxDeliveries())
 	if c.DeadLetter == "" && (old.Queue.GetDeadLetter() != "" || c.MaxDeliveries > 0 && (was == 0 || c.MaxDeliveries < was)) {

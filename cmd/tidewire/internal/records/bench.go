@@ -69,7 +69,7 @@ type benchJSON struct {
 	CPUs         int         `json:"cpus" doc:"of the machine of the client"`
 	Go           string      `json:"go" doc:"version of Go"`
 	Platform     string      `json:"platform" doc:"operating system and processor"`
-	Version      string      `json:"version" doc:"of this program"`
+	Version      string      `json:"version" doc:"of this binary"`
 }
 
 // run measures the disk if asked to, runs a workload and prints the result.

@@ -66,7 +66,7 @@ func benchPubCommand(a *cli.App) *cobra.Command {
 	}
 	r = newBenchRun(a, c)
 	f := c.Flags()
-	f.StringVar(&cfg.Subject, "subject", "bench", "`SUBJECT` to publish to; a stream is made if none captures it, and stays")
+	f.StringVar(&cfg.Subject, "subject", "bench", "`SUBJECT` to publish to; a stream is created if none captures it, and stays")
 	f.IntVar(&cfg.Partitions, "partitions", 0, "of that stream (default as it is, or 1)")
 	f.IntVar(&cfg.Connections, "connections", 1, "each sends from a goroutine of its own")
 	f.IntVar(&cfg.InFlight, "in-flight", 20_000, "calls without an answer, on each connection; 1 waits for each ack")

@@ -45,7 +45,7 @@ func benchRttCommand(a *cli.App) *cobra.Command {
 	}
 	r = newBenchRun(a, c)
 	f := c.Flags()
-	f.StringVar(&cfg.Subject, "subject", "bench-rtt", "`SUBJECT` to use; a stream is made if none captures it, and stays")
+	f.StringVar(&cfg.Subject, "subject", "bench-rtt", "`SUBJECT` to use; a stream is created if none captures it, and stays")
 	f.Var(&size, "size", "`BYTES` of a value, at least 16")
 	f.Float64Var(&cfg.Rate, "rate", 1000, "records a second")
 	f.BoolVar(&cfg.AtLeader, "at-leader", false, "receive from the leader, not from a follower")

@@ -24,11 +24,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-const kvLong = `A key-value store has the present value of each key, on as many nodes as a stream. It is a
+const kvLong = `A KV bucket has the current value of each key, on as many nodes as a stream. It is a
 stream that keeps the newest records of each key, and every change is a record. So sub and
 consumers can read the changes too.
 
-Programs use a store with Client.KV.`
+Applications use a bucket with Client.KV.`
 
 // KVCommand returns `tidewire kv`.
 func KVCommand(a *cli.App) *cobra.Command {
@@ -72,7 +72,7 @@ func valueText(e *client.KVEntry) string {
 	return string(e.Value)
 }
 
-// kvProblem explains an error of a request about a store. args are the store and maybe a key.
+// kvProblem explains an error of a request about a KV bucket. args are the bucket and maybe a key.
 func kvProblem(cn *cli.Connection, what string, args []string, err error) error {
 	if err == nil {
 		return nil
@@ -84,9 +84,9 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	case errors.Is(err, client.ErrKeyChanged):
 		p.ID, p.Err = explain.KeyChanged, errors.New(strings.TrimPrefix(err.Error(), client.ErrKeyChanged.Error()+": "))
 	case errors.Is(err, client.ErrUnknownStream):
-		p.Todo = "create the store with `tidewire kv create " + store + "`"
+		p.Todo = "create the KV bucket with `tidewire kv create " + store + "`"
 	case errors.Is(err, client.ErrUnsupported):
-		p.Todo = "create another store with `tidewire kv create NAME`"
+		p.Todo = "create another KV bucket with `tidewire kv create NAME`"
 	}
 	return p
 }
@@ -97,10 +97,10 @@ func kvCreateCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create a key-value store",
-		Long: `Create a key-value store: a stream that keeps only the newest values of each key. For more
-settings, use tidewire stream create with --keep-latest. To delete a store, use tidewire
-stream rm. If the store exists and has the same settings, the command succeeds.`,
+		Short: "Create a KV bucket",
+		Long: `Create a KV bucket: a stream that keeps only the newest values of each key. For more
+settings, use tidewire stream create with --keep-latest. To delete a bucket, use tidewire
+stream rm. If the bucket exists and has the same settings, the command succeeds.`,
 		Example: "  tidewire kv create users\n  tidewire kv create prices --history 10 --partitions 4",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -115,20 +115,20 @@ stream rm. If the store exists and has the same settings, the command succeeds.`
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "store")
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "KV bucket")
 				if err != nil {
 					return err
 				}
 				return v.Print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
-					fmt.Fprintf(a.Out, "store %s %skeeps the newest %s of each key\n", st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
+					fmt.Fprintf(a.Out, "KV bucket %s %skeeps the newest %s of each key\n", st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
 				})
 			})
 		},
 	}
 	cn = a.Connection(c)
 	c.Flags().IntVar(&cfg.KeepLatest, "history", 1, "keep the newest `N` values of each key, at most 64")
-	c.Flags().IntVar(&cfg.Partitions, "partitions", 1, "number of partitions, for stores with many changes")
+	c.Flags().IntVar(&cfg.Partitions, "partitions", 1, "number of partitions, for buckets with many changes")
 	v = a.View(c, streamops.StreamJSON{})
 	return c
 }
@@ -269,7 +269,7 @@ func kvLsCommand(a *cli.App) *cobra.Command {
 		Use:     "ls NAME",
 		Aliases: []string{"keys", "list"},
 		Short:   "List the keys that have a value",
-		Long:    "List the keys that have a value, one on each line. The command reads the whole store.",
+		Long:    "List the keys that have a value, one on each line. The command reads the whole bucket.",
 		Example: "  tidewire kv ls users\n  tidewire kv ls users | wc -l",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -356,7 +356,7 @@ func (v *pub) unacknowledged(ctx context.Context, err error) error {
 // publishAdvice is what to do about an error of publishing.
 func (v *pub) publishAdvice(err error) string {
 	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
-		return fmt.Sprintf("make a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev makes them itself", prose.QuoteArg(v.subject))
+		return fmt.Sprintf("create a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev creates them itself", prose.QuoteArg(v.subject))
 	}
 	return cli.Advice(err)
 }
@@ -505,7 +505,7 @@ func (v *pub) ended(t *tracker, err error) error {
 }
 
 // errLine is what a line unwraps to that no record can hold.
-var errLine = errors.New("the lines behind it were not published")
+var errLine = errors.New("the lines after it were not published")
 
 // flushing bounds the wait for the last acks: by the watch while all goes well, by the timeout once ctx has ended.
 func (v *pub) flushing(ctx context.Context) (context.Context, context.CancelFunc) {

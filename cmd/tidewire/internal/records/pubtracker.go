@@ -123,7 +123,7 @@ func (t *tracker) fate() *problem.Fate {
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
 		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then publish each line that is missing", stored, unknown)}
 	}
-	return &problem.Fate{StoredLines: &before, NextLine: next, Text: fmt.Sprintf("%s; go on from line %s", stored, prose.Count(next))}
+	return &problem.Fate{StoredLines: &before, NextLine: next, Text: fmt.Sprintf("%s; continue from line %s", stored, prose.Count(next))}
 }
 
 func linesText(from, to int) string {

@@ -50,10 +50,10 @@ from now. The command waits for an offset or a time in the future, unless you gi
 --last 10 begins with the last ten records that match, from all partitions together, the
 oldest first.
 
---as NAME lets the cluster remember how far this command has read. The next sub --as NAME
+--as NAME joins a consumer group, and commits what it has printed. The next sub --as NAME
 continues there, on any machine. Commands that run at the same time share the partitions.
 --queue NAME shares the records of a work queue. Each record goes to one reader, which
-acknowledges it after printing it. With both flags, --from applies only to a new consumer
+acks it after printing it. With either flag, --from applies only to a new consumer group
 or queue. See tidewire consumer --help.
 
 Exit codes:
@@ -116,7 +116,7 @@ func SubCommand(a *cli.App) *cobra.Command {
 	f.BoolVar(&v.noFollow, "no-follow", false, "end with the newest record there is now, one partition after the other")
 	f.BoolVar(&v.atLeader, "at-leader", false, "wait for new records at the leaders, which have them sooner than followers")
 	f.StringVar(&v.format, "format", defaultFormat, "what to print of each record")
-	f.StringVar(&v.as, "as", "", "go on where the consumer `NAME` stopped, and let the cluster remember the position")
+	f.StringVar(&v.as, "as", "", "read as a member of the consumer group `NAME`, and commit the offsets")
 	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
 	a.ProgressFlags(c)
 	v.CompleteSubjects(c, false)
@@ -386,9 +386,9 @@ func (v *sub) passable(err error) bool {
 		if errors.Is(err, client.ErrDataLoss) {
 			v.losses[e.Message] = true
 		}
-		fmt.Fprintf(v.App.Err, "%s %s; going on at offset %s\n", v.App.Red("missing:"), cli.Reason(err), prose.Count(e.Value))
+		fmt.Fprintf(v.App.Err, "%s %s; continuing at offset %s\n", v.App.Red("missing:"), cli.Reason(err), prose.Count(e.Value))
 	case errors.Is(err, client.ErrChecksum):
-		fmt.Fprintf(v.App.Err, "%s %s; asking for it again\n", v.App.Red("damaged on the way:"), cli.Reason(err))
+		fmt.Fprintf(v.App.Err, "%s %s; asking for it again\n", v.App.Red("corrupted in transit:"), cli.Reason(err))
 	default:
 		return false
 	}

@@ -192,7 +192,7 @@ func present(ctx context.Context, cl *client.Client, streams []client.Stream, fi
 
 // errNotServed is said of a partition that nobody can look into.
 func errNotServed(st *client.Stream, p *client.Partition) error {
-	return fmt.Errorf("stream %s, partition %d is not served at present: try again", st.Name, p.Number)
+	return fmt.Errorf("stream %s, partition %d is not served at the moment: try again", st.Name, p.Number)
 }
 
 // presentOf yields those of one partition, and reports whether there may be more. Errors are yielded as a subscription does, with the

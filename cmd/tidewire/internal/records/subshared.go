@@ -33,7 +33,7 @@ func (v *sub) checkShared(c *cobra.Command) error {
 	case v.partition.text != "" || c.Flags().Changed("until"):
 		return fmt.Errorf("%s shares all partitions with the other members, so it excludes --partition and --until", flag)
 	case v.last > 0 || v.noFollow:
-		return fmt.Errorf("%s goes on where the others stopped: --last and --no-follow do not fit", flag)
+		return fmt.Errorf("%s continues where the other members stopped, so it excludes --last and --no-follow", flag)
 	}
 	return wire.ValidConsumerName(name)
 }
@@ -78,7 +78,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 	v.sayIfNone(asking, cl, filter)
 	err = v.read(ctx, filter, records, write)
 	if left := leave(); err == nil && left != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may come again", Err: left}
+		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: left}
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (v *sub) checkFilter(ctx context.Context, cl *client.Client, filter string)
 		todo = "give " + reads + ", or another name"
 	}
 	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + filter, Todo: todo,
-		Err: fmt.Errorf("the %s %s reads %s, also for other programs", kindNames[one.Kind], name, reads)}
+		Err: fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[one.Kind], name, reads)}
 }
 
 // sharesStream reports whether filter and another one of all select the same stream.
@@ -110,7 +110,7 @@ func sharesStream(filter string, all []string, streams []client.Stream) bool {
 	})
 }
 
-var kindNames = map[string]string{"positions": "consumer", "queue": "queue"}
+var kindNames = map[string]string{"positions": "consumer group", "queue": "queue"}
 
 // written reports whether everything was written to the output so far.
 func (v *sub) written() bool {
