@@ -41,13 +41,12 @@ var (
 	ErrNoEvent = errors.New("is not one JSON value")
 
 	errNoValue      = errors.New("it has no value")
-	errNoObject     = errors.New("not an object")
 	errUnknownField = errors.New("unknown field")
 )
 
 // MayBeEvent reports whether an error of Parse suggests that the line is a plain event, for ParseEvent.
 func MayBeEvent(err error) bool {
-	return errors.Is(err, errUnknownField) || errors.Is(err, errNoValue) || errors.Is(err, errNoObject)
+	return errors.Is(err, errUnknownField) || errors.Is(err, errNoValue)
 }
 
 // ParseEvent makes m a copy of given, with the JSON of a line as its value. It drops only the white space around it.
@@ -152,7 +151,8 @@ func textOr(text, raw []byte) []byte {
 func jsonError(err error) error {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		if e.Field == "" {
-			return fmt.Errorf("it is JSON of type %s, %w", e.Value, errNoObject)
+			hint := map[string]string{"array": "; `jq -c '.[]'` puts each element on a line"}[e.Value]
+			return fmt.Errorf("it is JSON of type %s, not an object%s", e.Value, hint)
 		}
 		return fmt.Errorf("its %s has type %s", e.Field, e.Value)
 	}

@@ -41,6 +41,7 @@ func TestForms(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for line, want := range map[string]string{
+		`[{"value":1}]`:                            "each element on a line",
 		`{"value":null}`:                           "no value",
 		`{"value":1,"id":{}}`:                      "its id is an object",
 		`{"value":1234,"encoding":"base64"}`:       "its value is a number",
