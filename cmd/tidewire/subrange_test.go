@@ -78,6 +78,11 @@ func TestSubUntilOffset(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	p.ends(0, "waiting for offset 6")
+
+	p = spawn(t, "", "sub", ">", "--partition", "s/3", "--server", n.Addr().String())
+	p.line()
+	c.ok("stream", "rm", "s", "--yes")
+	p.ends(problem.ExitError, "stream s was deleted")
 }
 
 func TestSubUntilTime(t *testing.T) {

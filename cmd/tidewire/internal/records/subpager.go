@@ -36,8 +36,8 @@ func (p *pager) fetch(ctx context.Context, yield func(client.Record, error) bool
 	case err == nil && got.StreamID == p.stream.ID:
 		p.corrupt = 0
 		return got, true
-	case err == nil:
-		err = fmt.Errorf("stream %s was deleted, and another stream has its name", p.stream.Name)
+	case err == nil, errors.Is(err, client.ErrUnknownStream):
+		err = fmt.Errorf("stream %s was deleted", p.stream.Name)
 	case errors.Is(err, client.ErrChecksum) && p.corrupt < checksumRetries:
 		p.corrupt++
 		more = true
