@@ -112,7 +112,9 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		return err
 	}
 	for _, record := range r.Records {
-		e.at.pass(record)
+		if p := e.at.pass(record); p.ValidTime == nil {
+			p.ValidTime = e.records.ValidTime(p.StreamId)
+		}
 		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
 			return err
 		}

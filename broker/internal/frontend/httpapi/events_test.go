@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -128,4 +130,55 @@ func testSlowReader(t *testing.T, n *node.Node, u *user) {
 		t.Fatal(got.Status)
 	}
 	Eventually(t, "the node has closed the connection", func() bool { return httpClients(n) == 0 })
+}
+
+// After the restore of an older backup, new records have offsets that an id has passed.
+func TestResumeAfterRestore(t *testing.T) {
+	t.Parallel()
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	n, ctx := StartNode(t, t.TempDir()), t.Context()
+	u := visit(t, n)
+	s := u.follow("orders") // it learns of the stream by a record
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	u.publish("orders", "0")
+	s.values("0")
+	early := s.id
+	u.publish("orders", "1")
+	c, err := client.Connect(ctx, n.Addr().String())
+	check(c, err)
+	defer c.Close()
+	got, err := c.FetchRuns(ctx, "orders", 0, 0)
+	check(got, err)
+	var backup []byte
+	for _, run := range got.Runs {
+		backup = run.AppendTo(backup)
+	}
+	u.publish("orders", "lost 2", "lost 3")
+	s.values("1", "lost 2", "lost 3")
+	late, unread, then := s.id, u.follow("orders").id, time.Now().UnixMilli()
+
+	check(n.Catalog.PurgeStream(ctx, st.ID, cluster.WithForce()))
+	Eventually(t, "the id is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil && time.Now().UnixMilli() > then })
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
+	u.open("orders", "Last-Event-ID", late).expect("failure", "is being restored")
+	check(Operator(n).Restore(ctx, admin.Restore{Stream: st.ID, Runs: backup}))
+	check(Operator(n).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
+	resume := func(id string) *source {
+		s := u.open("orders", "Last-Event-ID", id)
+		s.expect("gap", "was restored", `"next_offset":2`)
+		s.expect("ready")
+		return s
+	}
+	beyondEnd := resume(late)
+	u.publish("orders", "2", "3", "4")
+	for _, s := range []*source{beyondEnd, resume(late), resume(unread)} {
+		s.values("2", "3")
+		u.follow("orders", "Last-Event-ID", s.id).values("4")
+	}
+	u.follow("orders", "Last-Event-ID", early).values("1", "2")
 }

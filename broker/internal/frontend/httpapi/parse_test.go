@@ -27,7 +27,8 @@ func TestEventID(t *testing.T) {
 	if got, err := parseID(want); string(at.appendID(nil)) != want || err != nil || len(got) != 3 {
 		t.Errorf("the id is %s, and is read as %v, %v", at.appendID(nil), got, err)
 	}
-	for _, id := range []string{"", "2", "17", "1~", "1~orders:3:", "1~orders:0:1", "1~orders:3:1,", "1~orders:3:-1", "1~a:3:1~b:3:,1", "1~a\n:3:1", "1~a:3:zzzzzzzzzzzzzz"} {
+	for _, id := range []string{"", "2", "17", "1~", "1~orders:3:", "1~orders:0:1", "1~orders:3:1,", "1~orders:3:-1", "1~a:3:1~b:3:,1", "1~a\n:3:1", "1~a:3:zzzzzzzzzzzzzz",
+		"1~a:3:1:", "1~a:3:1:-1", "1~a:3:1:1:1"} {
 		if got, err := parseID(id); err == nil {
 			t.Errorf("%q is read as %v", id, got)
 		}
@@ -50,6 +51,7 @@ func TestLongEventID(t *testing.T) {
 }
 
 func FuzzEventID(f *testing.F) {
+	f.Add("1~orders:3:a,1z:my9x2k00")
 	f.Add("1~orders:3:a,,1z~refunds:7:,4")
 	f.Fuzz(func(t *testing.T, id string) {
 		at, err := parseID(id)

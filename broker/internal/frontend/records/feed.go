@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
@@ -28,6 +29,7 @@ type feed struct {
 	room  chan struct{} // tells the reader that it may go on
 	ahead *prefetch
 	meter *quota.Meter
+	valid map[uint64]*timestamppb.Timestamp // of the reported positions, by stream; only the reader uses it
 
 	mu             sync.Mutex // guards the fields below
 	out            []*logv1.ConsumeStreamResponse
@@ -41,7 +43,8 @@ type feed struct {
 }
 
 func newFeed(credit uint64, ahead *prefetch) *feed {
-	return &feed{ahead: ahead, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit}
+	return &feed{ahead: ahead, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit,
+		valid: make(map[uint64]*timestamppb.Timestamp)}
 }
 
 // put adds a record when there is room and credit for it. Errors: those of awaitClient.

@@ -204,7 +204,11 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 				}
 				id = st.ID
 			}
-			positions = append(positions, client.Position{Stream: p.Stream, StreamID: id, Partition: p.Partition, Offset: p.Offset})
+			at := client.Position{Stream: p.Stream, StreamID: id, Partition: p.Partition, Offset: p.Offset}
+			if err := s.rewindRestored(ctx, c, r.Filter, &at, p.ValidTime, f); err != nil {
+				return nil, err
+			}
+			positions = append(positions, at)
 		}
 		options = append(options, client.FromPositions(positions))
 	}
@@ -219,7 +223,7 @@ func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string
 	}
 	out := &inOrder{from: sub, all: sub.All}
 	if interval > 0 {
-		out.all = reporting(sub, interval, f)
+		out.all = s.reporting(sub, interval, f)
 	}
 	out.again = func(unsent client.Position) (*inOrder, error) {
 		away, back := context.WithCancel(ctx)

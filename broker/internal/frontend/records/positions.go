@@ -18,7 +18,7 @@ var errReportDue = errors.New("it is time to send the positions")
 
 // reporting returns the records of a subscription, and adds its positions to f: at first, and then at an interval. It does so between two
 // iterations, when each record before the positions is in f.
-func reporting(sub *client.Subscription, interval time.Duration, f *feed) func(context.Context) iter.Seq2[client.Record, error] {
+func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f *feed) func(context.Context) iter.Seq2[client.Record, error] {
 	untilDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
 		ctx, cancel := context.WithTimeoutCause(ctx, interval, errReportDue)
 		defer cancel()
@@ -34,7 +34,11 @@ func reporting(sub *client.Subscription, interval time.Duration, f *feed) func(c
 			for due := true; due; due = untilDue(ctx, yield) {
 				out := new(logv1.ConsumeStreamResponse)
 				for _, p := range sub.Positions() {
-					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition, Offset: p.Offset})
+					if f.valid[p.StreamID] == nil {
+						f.valid[p.StreamID] = s.ValidTime(p.StreamID)
+					}
+					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,
+						Offset: p.Offset, ValidTime: f.valid[p.StreamID]})
 				}
 				f.report(out)
 			}
