@@ -155,7 +155,10 @@ func restore(t testing.TB, store objects.Store, id string, into *log, until time
 	t.Helper()
 	m := must[*Manifest](t)(Load(t.Context(), store, must[string](t)(Find(t.Context(), store, id))))
 	r := Restoration{Manifest: m, Stream: m.Stream("orders"), Target: into, ID: 1, Name: "orders", Until: until}
-	_, err := r.Restore(t.Context(), store)
+	records, err := r.Restore(t.Context(), store)
+	if want := r.Stream.Records(); err == nil && until.IsZero() && r.Stream.Partitions[0].Start == 0 && records != want {
+		t.Errorf("the restore counts %d records, want %d", records, want)
+	}
 	return err
 }
 

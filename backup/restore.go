@@ -55,7 +55,8 @@ func (m *Manifest) Lineage(st *Stream) string {
 	return sumOf(sum[:])
 }
 
-// Restore copies the records of one stream. If the stream has some of them, it continues there.
+// Restore copies the records of one stream. If the stream has some of them, it continues there. The result
+// includes those.
 func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records uint64, err error) {
 	if r.Parallel == 0 {
 		r.Parallel = 4
@@ -100,7 +101,7 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	for i := range r.part.Chunks {
 		c := &r.part.Chunks[i]
 		if c.End <= r.at && r.checked || c.End < r.at {
-			r.Progress.Done.Add(int64(c.Records))
+			r.count(c.Records)
 			continue
 		}
 		full, err := r.chunk(ctx, c, until)
@@ -117,6 +118,11 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	}
 	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
 	return err
+}
+
+func (r *restoring) count(records uint64) {
+	r.records += records
+	r.Progress.Done.Add(int64(records))
 }
 
 func (r *restoring) send(ctx context.Context, runs []byte, end, start uint64) (uint64, error) {
@@ -140,7 +146,7 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 	if err != nil {
 		return false, p.fault(err.Error())
 	}
-	for run, err := range a.Runs(max(r.at, 1) - 1) {
+	for run, err := range a.Runs(0) { // those that the partition has are only counted
 		if err != nil {
 			return false, p.fault(err.Error())
 		}
@@ -156,11 +162,6 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 
 // add sends a run together with others. It splits a large one.
 func (r *restoring) add(ctx context.Context, run *wire.Run) error {
-	if !r.checked {
-		if err := r.check(ctx, run); err != nil {
-			return err
-		}
-	}
 	offset, part := run.Base, *run
 	part.Batches = nil
 	for rest := run.Batches; len(rest) > 0; {
@@ -168,7 +169,12 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 		if err != nil {
 			return err
 		}
-		if offset += uint64(b.Span); offset > r.at {
+		if offset += uint64(b.Span); offset >= r.at && !r.checked {
+			if err := r.check(ctx, run); err != nil {
+				return err
+			}
+		}
+		if offset > r.at {
 			if size := len(r.message) + len(part.Batches) + len(b.Bytes); size > messageBytes && size > len(b.Bytes) {
 				if len(part.Batches) > 0 {
 					r.message = part.AppendTo(r.message)
@@ -186,9 +192,8 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 			} else if part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename); err != nil {
 				return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
 			}
-			r.records += uint64(b.Count)
-			r.Progress.Done.Add(int64(b.Count))
 		}
+		r.count(uint64(b.Count))
 		rest = rest[len(b.Bytes):]
 	}
 	if len(part.Batches) > 0 {
