@@ -318,6 +318,9 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		s.keyed = true
 		x.NoteDropped(false)
 	}
+	if s.keyed && !r.set { // all keys may have one subject, and no NATS client has asked for a limit by subject
+		x.KeepAll()
+	}
 	if r.stream.KeepLatest > 0 && h.size > 0 && (rec.TTL() > 0 || h.deletes && len(rec.Value) == 0) {
 		s.Deleting.Store(true)
 	}

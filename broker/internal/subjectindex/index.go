@@ -179,6 +179,20 @@ func (x *Index) Keep(per int) {
 	}
 }
 
+// KeepAll ends the limit for each subject. Keep has no effect afterwards.
+func (x *Index) KeepAll() {
+	if x.per == 0 {
+		return
+	}
+	x.per = 0
+	for id := range x.Names {
+		x.Names[id].recent = nil
+	}
+}
+
+// Kept returns how many records of each subject clients can see; 0: all.
+func (x *Index) Kept() int { return x.per }
+
 // Replaced returns how many records another one with this subject replaces, and their size.
 func (x *Index) Replaced(name string) (records, bytes uint64) {
 	if s := &x.Names[x.ByName[name]]; x.per > 0 && len(s.recent) == x.per {

@@ -193,7 +193,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 	if err == nil {
 		err = s.lookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
-				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
+				k.ledger.BeginLocked(x, timed, x.Kept())
 			} else {
 				k.id.Store(state.ID)
 				k.ledger.RestoreLocked(x, state)

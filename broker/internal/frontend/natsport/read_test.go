@@ -116,3 +116,26 @@ func TestNATSPurgesWhileNodeIsDown(t *testing.T) {
 		t.Errorf("%d erasures are unfinished, and the operator's may have ended", len(all))
 	}
 }
+
+// All keys of a KV bucket or a compacted topic have one subject.
+func TestNATSConsumerGetsAllKeys(t *testing.T) {
+	for deliver, want := range map[string][]string{"all": {"one", "two", "three"}, "last_per_subject": {"three"}} {
+		t.Run(deliver, func(t *testing.T) {
+			t.Parallel()
+			n := StartNode(t, t.TempDir(), ServeNATS)
+			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", KeepLatest: 1})
+			for _, key := range []string{"one", "two", "three"} {
+				Publish(t, n, st, Message{Subject: "orders", Key: key, Value: key})
+			}
+			c := ConnectNATS(t, n, "", nil)
+			c.Expect("PONG")
+			c.Ask("$JS.API.CONSUMER.DURABLE.CREATE.orders.billing", `{"stream_name":"orders","config":{"durable_name":"billing",`+
+				`"ack_policy":"explicit","filter_subject":"orders","deliver_policy":"`+deliver+`"}}`, new(NatsInfo))
+			for _, value := range want {
+				if got := c.NextOfBilling(); !strings.HasSuffix(got, value) {
+					t.Fatalf("got %q, want %s", got, value)
+				}
+			}
+		})
+	}
+}
