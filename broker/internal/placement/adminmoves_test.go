@@ -143,3 +143,14 @@ func TestRebalanceAfterATransfer(t *testing.T) {
 	}
 	Eventually(t, "each node leads one partition", inPlace)
 }
+
+func TestTransferToNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	StopNode(t, nodes[2])
+	_, err := nodes[0].Placer.Transfer(t.Context(), admin.TransferRequest{Stream: st, To: nodes[2].Identity.Node})
+	if !errors.Is(err, cluster.ErrUnsafe) || !strings.Contains(err.Error(), "does not answer") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -29,9 +29,13 @@ func (pl *Placer) Transfer(ctx context.Context, r admin.TransferRequest) (moved 
 	if r.Stream != nil {
 		streams = []*cluster.Stream{r.Stream}
 	}
+	statuses := pl.Statuses(ctx, state)
+	if _, answers := statuses[r.To]; r.To != 0 && !answers {
+		return 0, unsafe("node %d does not answer, so it cannot lead; start it, or choose another node", r.To)
+	}
 	leaders := make(map[uint64]raft.ServerID)
 	terms := make(map[uint64]uint64)
-	for _, s := range pl.Statuses(ctx, state) {
+	for _, s := range statuses {
 		for _, p := range s.Replicas {
 			if p.Leader != "" && p.Term >= terms[p.Group] {
 				leaders[p.Group], terms[p.Group] = p.Leader, p.Term
