@@ -74,9 +74,8 @@ func TestMirrorPassesDismissedCorruption(t *testing.T) {
 	to.fails(1, strings.Fields(mirror), "tidewire partition dismiss a 0")
 	from.run("sub", "a", "--no-follow") // finds the other ranges
 	from.says("partition dismiss a 0 --yes")
-	for range 2 {
-		to.says(mirror)
-	}
+	to.says(mirror, "the source has lost offsets 2 to")
+	to.says(mirror)
 	to.says("sub a --no-follow", "one\ntwo\n")
 }
 

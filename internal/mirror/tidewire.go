@@ -30,10 +30,11 @@ var errNoStream = errors.New("there is no such stream")
 type tidewireSource struct {
 	Cluster
 	name string
+	note func(key, format string, args ...any)
 }
 
-// FromTidewire returns a stream of a cluster as a source.
-func FromTidewire(c Cluster, stream string) Source { return &tidewireSource{c, stream} }
+// FromTidewire returns the mirror's stream in a cluster as a source.
+func (m *Mirror) FromTidewire(c Cluster) Source { return &tidewireSource{c, m.Name, m.note} }
 
 func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	got, err := adminv1.NewStreamServiceClient(s.Admin).GetStream(ctx, &adminv1.GetStreamRequest{Name: s.name})
@@ -112,6 +113,8 @@ func (s *tidewireSource) passLoss(ctx context.Context, partition int, from uint6
 		switch {
 		case int(l.Partition) != partition || from < l.StartOffset || from >= l.EndOffset:
 		case l.Dismissed:
+			s.note(fmt.Sprint("loss ", partition, l.StartOffset), "the source has lost offsets %d to %d of partition %d; "+
+				"that loss is dismissed, so the mirror continues after them", l.StartOffset, l.EndOffset-1, partition)
 			return min(lost.Value, l.EndOffset), nil
 		default:
 			return 0, fmt.Errorf("%w; to continue without them, run `tidewire partition dismiss %s %d` there", lost, s.name, partition)

@@ -135,7 +135,7 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 		}
 		source, err := s.cluster(ctx, cn)
 		if err == nil {
-			m.Source = mirror.FromTidewire(source, m.Name)
+			m.Source = m.FromTidewire(source)
 		}
 		return cn.Address(), err
 	}
