@@ -64,7 +64,7 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 			return nil, err
 		}
 		if count := found.Count(); m.source.JetStream != nil && count > m.source.Messages {
-			m.note("more", "the target holds %s more than the source, so deleted keys or objects, or the old names of objects, come back; to be without them, delete the stream at the target and mirror it again",
+			m.note("more", "the target holds %s more than the source, so deleted keys may come back, and deleted objects may keep their space; to be without them, delete the stream at the target and mirror it again",
 				prose.Plural(count-m.source.Messages, "message"))
 		}
 		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too

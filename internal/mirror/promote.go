@@ -97,6 +97,9 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	if _, err := m.Find(ctx); err != nil {
 		return p, err
 	}
+	if err := m.removeOldNames(ctx); err != nil { // this must not prevent a failover
+		m.note("old names", "renamed objects may still have their old names, and deleting such a name destroys the object: %s", textOf(err))
+	}
 	// A publisher may come as soon as the mirror has ended, so the ends must be known before. A mirror that still runs can only add to them.
 	ends, _, unknown := m.Target.ranges(ctx, m.target)
 	unknown = atTarget(unknown)

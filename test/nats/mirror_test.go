@@ -260,6 +260,9 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	m.ends(m.start("tidewire mirror promote OBJ_files --yes"+sides), 0, "the target holds 1 message more than the source")
 	files, err = m.to.ObjectStore(ctx, "files")
 	must(t, err)
+	if err := files.Delete(ctx, "large"); !errors.Is(err, jetstream.ErrObjectNotFound) {
+		t.Errorf("deleting the old name: %v", err)
+	}
 	if got, err := files.GetBytes(ctx, "renamed"); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("the object has %d bytes: %v", len(got), err)
 	}

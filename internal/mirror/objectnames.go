@@ -1,0 +1,67 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// A NATS client renames an object by describing its chunks under a new subject, and purging the old one. A mirror does
+// not copy the purge. Both names then refer to the same chunks, and deleting the old one would destroy the object.
+
+// objectName is the newest description under one subject of an object store.
+type objectName struct {
+	Name   string `json:"name"`
+	Chunks string `json:"nuid"`
+	offset uint64
+}
+
+// removeOldNames erases the names of the target whose chunks have a newer name. It needs no source.
+func (m *Mirror) removeOldNames(ctx context.Context) error {
+	bucket, isStore := strings.CutPrefix(m.Name, "OBJ_")
+	filter := "$O." + bucket + ".M.>"
+	if !isStore || m.target.Partitions != 1 || !mayHave(m.target, filter) {
+		return nil
+	}
+	names, newest, err := m.objectNames(ctx, filter)
+	if err != nil {
+		return err
+	}
+	for subject, n := range names {
+		if n.Chunks == "" || newest[n.Chunks] == n.offset {
+			continue
+		}
+		if _, err := m.streams().EraseRecords(ctx, &adminv1.EraseRecordsRequest{Name: m.Name, Subject: subject,
+			Before: &adminv1.EraseRecordsRequest_Offset{Offset: n.offset + 1}}); err != nil {
+			return err
+		}
+		m.note("renamed "+subject, "the source has renamed the object %s, so that name is removed", prose.Printable(n.Name))
+	}
+	return nil
+}
+
+// objectNames returns the descriptions by subject, and the offset of the newest one by the id of the chunks.
+func (m *Mirror) objectNames(ctx context.Context, filter string) (names map[string]objectName, newest map[string]uint64, err error) {
+	names, newest = make(map[string]objectName), make(map[string]uint64)
+	for from := client.FromFirst(); ; {
+		asking, cancel := context.WithTimeout(ctx, requestTime)
+		got, err := m.Target.Client.Fetch(asking, m.Name, 0, from, client.Matching(filter), client.Linearizable())
+		cancel()
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, r := range got.Records {
+			n := objectName{offset: r.Offset}
+			_ = json.Unmarshal(r.Value, &n) // any other record names no chunks, and stays
+			names[r.Subject], newest[n.Chunks] = n, r.Offset
+		}
+		if got.Next >= got.HighWatermark {
+			return names, newest, nil
+		}
+		from = client.FromOffset(got.Next)
+	}
+}
