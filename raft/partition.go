@@ -198,9 +198,12 @@ type Partition struct {
 	turn     turn
 	flights  map[uint64]*flight
 	claimed  map[wire.ID]struct{} // ids of records that are queued or in flight
-	keys     recentKeys
-	size     sizeHint
-	latency  time.Duration // average time of recent entries, from seal to apply
+
+	nextIDWarning int64 // Unix ms; see warnOfFullWindowLocked
+
+	keys    recentKeys
+	size    sizeHint
+	latency time.Duration // average time of recent entries, from seal to apply
 
 	retry *time.Timer // resubmits entries that raft refused because of a leadership transfer
 

@@ -9,7 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
 )
 
 // A million ids need no more memory than the newest maxIDs.
@@ -52,5 +56,25 @@ func TestAMillionIDs(t *testing.T) {
 	t.Logf("a snapshot of %d KiB, encoded in %v", len(b)>>10, time.Since(began))
 	if len(b) > 6<<20 {
 		t.Errorf("a snapshot of %d bytes", len(b))
+	}
+}
+
+func TestWarningOfFullIDWindow(t *testing.T) {
+	core, logs := observer.New(zap.WarnLevel)
+	p := newPartition(PartitionConfig{})
+	p.group = &Group{logger: zap.New(core)}
+	p.state.ids.keep = (2 * time.Hour).Milliseconds()
+	for range maxIDs - 1 {
+		p.state.ids.add(storedID{})
+	}
+	entry := storage.Entry{Payload: appendEntryID(make([]byte, entryHeaderBytes), entryID{})}
+	for _, step := range []struct {
+		at       time.Duration
+		warnings int
+	}{{0, 0}, {0, 1}, {time.Minute, 1}, {time.Hour, 2}, {2 * time.Hour, 2}} {
+		p.state.time = step.at.Milliseconds()
+		if p.applyIDsLocked(entry, entryHeader{}); logs.Len() != step.warnings {
+			t.Errorf("%d warnings at %v, want %d", logs.Len(), step.at, step.warnings)
+		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -205,11 +207,26 @@ func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
 	for ids := entryIDs(e.Payload, h); len(ids) > 0; {
 		var next entryID
 		next, ids = nextEntryID(ids)
+		p.warnOfFullWindowLocked()
 		p.state.ids.add(storedID{id: next.id, offset: e.Base + storage.Offset(next.record), clock: p.state.ids.clock, time: p.state.time})
 		delete(p.claimed, next.id)
 	}
 	if len(p.claimed) == 0 {
 		p.claimed = nil // a map never shrinks
+	}
+}
+
+// warnOfFullWindowLocked logs, once an hour, that the next id displaces one that the stream's window should keep.
+func (p *Partition) warnOfFullWindowLocked() {
+	w, now := &p.state.ids, p.state.time
+	if w.len() < maxIDs || now < p.nextIDWarning || p.group == nil {
+		return
+	}
+	if age := now - w.at(w.first).time; w.keep > 0 && age < w.keep {
+		p.nextIDWarning = now + time.Hour.Milliseconds()
+		p.group.logger.Warn("the partition forgets ids before the deduplication window ends, so a late retry is stored twice; use more partitions",
+			zap.Int("ids", maxIDs), zap.Duration("remembered", time.Duration(age)*time.Millisecond),
+			zap.Duration("window", time.Duration(w.keep)*time.Millisecond))
 	}
 }
 
