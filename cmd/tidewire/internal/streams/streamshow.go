@@ -83,12 +83,16 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 	if st.Deleted {
 		name += " (deleted; the node keeps its data for a grace time)"
 	}
+	records := recordsOf(st)
+	if j.KeepLatest > 0 && st.Records() > 0 {
+		records += ", including those that compaction has removed"
+	}
 	facts := [][]string{
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
 		{"keeps", streamops.KeepsOf(st, j.KeepLatest, j.KeepsWhenFull) + streamops.UntilFinished(j.Finished)},
-		{"records", recordsOf(st)},
+		{"records", records},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
 	}
