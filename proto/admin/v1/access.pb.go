@@ -23,19 +23,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Rule is one rule of the policy. What no rule allows is denied, and a rule that denies goes before all that allow.
+// Rule is one ACL. Anything that no ACL allows is denied, and a deny overrides every allow.
 type Rule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the rule, which is never used again. Set by the node.
+	// Number of the ACL, which is never used again. Set by the node.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// "allow", "deny" or "member". A member has all rules of a role.
+	// "allow", "deny" or "member". A member has all ACLs of a role.
 	Effect string `protobuf:"bytes,2,opt,name=effect,proto3" json:"effect,omitempty"`
-	// The client or role that the rule concerns, or * for every client.
+	// The client or role that the ACL concerns, or * for every client.
 	Who string `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
 	// Any of "publish", "read", "create" (create, change and delete streams) and "admin" (everything). Empty for a member.
 	Rights []string `protobuf:"bytes,4,rep,name=rights,proto3" json:"rights,omitempty"`
-	// Filter for the subjects that the rule concerns; a.** stands for both a and a.>.
-	// With > the right admin also covers nodes, settings, rules and tokens. Empty for
+	// Filter for the subjects that the ACL concerns; a.** stands for both a and a.>.
+	// With > the admin permission also covers nodes, settings, ACLs and tokens. Empty for
 	// a member.
 	Subject string `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"`
 	// The role that a member has. Otherwise empty.
@@ -118,7 +118,7 @@ func (x *Rule) GetRole() string {
 
 type ListRulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Return only the rules that concern this client or role, also those of its roles and of every client. Default: all rules.
+	// Return only the ACLs that concern this client or role, also those of its roles and of every client. Default: all ACLs.
 	Who           string `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -163,9 +163,9 @@ func (x *ListRulesRequest) GetWho() string {
 
 type ListRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The rules.
+	// The ACLs.
 	Rules []*Rule `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Whether the node that you ask decides by the rules. A node without certificates allows everything.
+	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
 	Enforced      bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -217,7 +217,7 @@ func (x *ListRulesResponse) GetEnforced() bool {
 
 type AddRuleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The rule to add. Its id is ignored.
+	// The ACL to add. Its id is ignored.
 	Rule          *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -262,9 +262,9 @@ func (x *AddRuleRequest) GetRule() *Rule {
 
 type AddRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The rule with its id.
+	// The ACL with its id.
 	Rule *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
-	// Whether the node that you ask decides by the rules. A node without certificates allows everything.
+	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
 	Enforced      bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -316,7 +316,7 @@ func (x *AddRuleResponse) GetEnforced() bool {
 
 type RemoveRuleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the rule.
+	// Number of the ACL.
 	RuleId        uint64 `protobuf:"varint,1,opt,name=rule_id,json=ruleId,proto3" json:"rule_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -361,7 +361,7 @@ func (x *RemoveRuleRequest) GetRuleId() uint64 {
 
 type RemoveRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The removed rule. Absent if it was removed before.
+	// The removed ACL. Absent if it was removed before.
 	Rule          *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -469,11 +469,11 @@ func (x *ExplainRequest) GetSubject() string {
 
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the rules allow it.
+	// Whether the ACLs allow it.
 	Allowed bool `protobuf:"varint,1,opt,name=allowed,proto3" json:"allowed,omitempty"`
-	// The rule that decides. Absent if no rule allows it.
+	// The ACL that decides. Absent if no ACL allows it.
 	Rule *Rule `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`
-	// Whether the node that you ask decides by the rules. A node without certificates allows everything.
+	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
 	Enforced      bool `protobuf:"varint,3,opt,name=enforced,proto3" json:"enforced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -34,18 +34,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AccessService says who may do what: by rules for clients and roles, and by tokens that prove who a client is or let a node join.
+// AccessService manages the ACLs of clients and roles, and the tokens that prove who a client is or let a node join.
 // Every node can answer. All nodes follow a change within seconds, also for connections that are open.
 //
 // Every call except CreateToken is safe to repeat.
 type AccessServiceClient interface {
-	// ListRules returns the rules, ordered by id.
+	// ListRules returns the ACLs, ordered by id.
 	ListRules(ctx context.Context, in *ListRulesRequest, opts ...grpc.CallOption) (*ListRulesResponse, error)
-	// AddRule adds a rule. If the same rule exists, it returns that one.
+	// AddRule adds an ACL. If the same ACL exists, it returns that one.
 	AddRule(ctx context.Context, in *AddRuleRequest, opts ...grpc.CallOption) (*AddRuleResponse, error)
-	// RemoveRule removes a rule.
+	// RemoveRule removes an ACL.
 	RemoveRule(ctx context.Context, in *RemoveRuleRequest, opts ...grpc.CallOption) (*RemoveRuleResponse, error)
-	// Explain returns whether the rules allow something, and the rule that decides.
+	// Explain returns whether the ACLs allow something, and the ACL that decides.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 	// CreateToken makes a token. Only this call returns the secret, because the cluster stores a hash of it.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
@@ -162,18 +162,18 @@ func (c *accessServiceClient) ListRevocations(ctx context.Context, in *ListRevoc
 // All implementations must embed UnimplementedAccessServiceServer
 // for forward compatibility.
 //
-// AccessService says who may do what: by rules for clients and roles, and by tokens that prove who a client is or let a node join.
+// AccessService manages the ACLs of clients and roles, and the tokens that prove who a client is or let a node join.
 // Every node can answer. All nodes follow a change within seconds, also for connections that are open.
 //
 // Every call except CreateToken is safe to repeat.
 type AccessServiceServer interface {
-	// ListRules returns the rules, ordered by id.
+	// ListRules returns the ACLs, ordered by id.
 	ListRules(context.Context, *ListRulesRequest) (*ListRulesResponse, error)
-	// AddRule adds a rule. If the same rule exists, it returns that one.
+	// AddRule adds an ACL. If the same ACL exists, it returns that one.
 	AddRule(context.Context, *AddRuleRequest) (*AddRuleResponse, error)
-	// RemoveRule removes a rule.
+	// RemoveRule removes an ACL.
 	RemoveRule(context.Context, *RemoveRuleRequest) (*RemoveRuleResponse, error)
-	// Explain returns whether the rules allow something, and the rule that decides.
+	// Explain returns whether the ACLs allow something, and the ACL that decides.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	// CreateToken makes a token. Only this call returns the secret, because the cluster stores a hash of it.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)

@@ -64,7 +64,7 @@ type GetAutopilotResponse struct {
 	Mode string `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
 	// Why the steps are not known, for example because the catalog has just got another leader. Empty if they are known.
 	UnknownReason string `protobuf:"bytes,2,opt,name=unknown_reason,json=unknownReason,proto3" json:"unknown_reason,omitempty"`
-	// What the autopilot does, would do, waits for or cannot do at present, the most urgent first.
+	// What the autopilot does, would do, waits for or cannot do now, the most urgent first.
 	Steps []*AutopilotStep `protobuf:"bytes,3,rep,name=steps,proto3" json:"steps,omitempty"`
 	// The last 100 actions, the newest first.
 	Actions       []*AutopilotStep `protobuf:"bytes,4,rep,name=actions,proto3" json:"actions,omitempty"`

@@ -32,7 +32,7 @@ const (
 type AutopilotServiceClient interface {
 	// GetAutopilot returns the mode, what the autopilot does, would do or cannot do, and its last actions.
 	GetAutopilot(ctx context.Context, in *GetAutopilotRequest, opts ...grpc.CallOption) (*GetAutopilotResponse, error)
-	// SetAutopilot sets the mode for the whole cluster. It is safe to repeat. It is refused while a node runs a version without the autopilot.
+	// SetAutopilot sets the mode for the entire cluster. It is safe to repeat. It is refused while a node runs a version without the autopilot.
 	SetAutopilot(ctx context.Context, in *SetAutopilotRequest, opts ...grpc.CallOption) (*SetAutopilotResponse, error)
 }
 
@@ -73,7 +73,7 @@ func (c *autopilotServiceClient) SetAutopilot(ctx context.Context, in *SetAutopi
 type AutopilotServiceServer interface {
 	// GetAutopilot returns the mode, what the autopilot does, would do or cannot do, and its last actions.
 	GetAutopilot(context.Context, *GetAutopilotRequest) (*GetAutopilotResponse, error)
-	// SetAutopilot sets the mode for the whole cluster. It is safe to repeat. It is refused while a node runs a version without the autopilot.
+	// SetAutopilot sets the mode for the entire cluster. It is safe to repeat. It is refused while a node runs a version without the autopilot.
 	SetAutopilot(context.Context, *SetAutopilotRequest) (*SetAutopilotResponse, error)
 	mustEmbedUnimplementedAutopilotServiceServer()
 }

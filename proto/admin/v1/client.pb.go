@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Client is one connection of a program to one node. A connection of gRPC is a client from its first call of LogService on, once for each
+// Client is one connection from an application to one node. A connection of gRPC is a client from its first call of LogService on, once for each
 // identity that it uses.
 type Client struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -41,7 +41,7 @@ type Client struct {
 	Method string `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
 	// The id of its token, which is not secret. Empty for the other methods.
 	TokenId string `protobuf:"bytes,7,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
-	// What the client says about itself, such as the name of the program and the version of its library. The node does not verify it, and
+	// What the client says about itself, such as the name of the application and the version of its library. The node does not verify it, and
 	// keeps its first 256 bytes. It may contain control characters.
 	Name string `protobuf:"bytes,8,opt,name=name,proto3" json:"name,omitempty"`
 	// When the node accepted the client.
@@ -188,7 +188,7 @@ func (x *Client) GetMoreUses() bool {
 	return false
 }
 
-// ClientTraffic counts records in one direction. Bytes are those of whole batches for "native", after compression. For the other doors
+// ClientTraffic counts records in one direction. Bytes are those of entire batches for "native", after compression. For the other protocols
 // they are those of subjects, keys, headers and values.
 type ClientTraffic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -396,7 +396,7 @@ type ListClientsRequest struct {
 	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Only the clients with this user.
 	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	// Only the clients of this door: "native", "nats", "kafka", "grpc" or "http".
+	// Only the clients of this protocol: "native", "nats", "kafka", "grpc" or "http".
 	Door string `protobuf:"bytes,3,opt,name=door,proto3" json:"door,omitempty"`
 	// Only the clients with a use of this stream or of one of its subjects.
 	Stream string `protobuf:"bytes,4,opt,name=stream,proto3" json:"stream,omitempty"`

@@ -31,7 +31,7 @@ const (
 // ClientService shows and disconnects the clients of Tidewire's own protocol, of NATS and of LogService. Every node answers for the whole
 // cluster. Callers of the admin API, the console and other nodes are not listed.
 //
-// Every call needs the right admin on all subjects, and is safe to repeat.
+// Every call needs the admin permission on all subjects, and is safe to repeat.
 type ClientServiceClient interface {
 	// ListClients returns the clients, ordered by id. A client that stays connected is on exactly one page.
 	ListClients(ctx context.Context, in *ListClientsRequest, opts ...grpc.CallOption) (*ListClientsResponse, error)
@@ -87,7 +87,7 @@ func (c *clientServiceClient) DisconnectClients(ctx context.Context, in *Disconn
 // ClientService shows and disconnects the clients of Tidewire's own protocol, of NATS and of LogService. Every node answers for the whole
 // cluster. Callers of the admin API, the console and other nodes are not listed.
 //
-// Every call needs the right admin on all subjects, and is safe to repeat.
+// Every call needs the admin permission on all subjects, and is safe to repeat.
 type ClientServiceServer interface {
 	// ListClients returns the clients, ordered by id. A client that stays connected is on exactly one page.
 	ListClients(context.Context, *ListClientsRequest) (*ListClientsResponse, error)

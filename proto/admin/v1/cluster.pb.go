@@ -7,14 +7,13 @@
 package adminv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -128,7 +127,7 @@ type Cluster struct {
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Whether the cluster is spreading its replicas evenly, as Rebalance asked.
 	Rebalancing bool `protobuf:"varint,5,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`
-	// The same problems, for programs.
+	// The same problems, in structured form.
 	ProblemDetails []*Problem `protobuf:"bytes,6,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
 	// All problems and warnings, also those of streams and consumers, as FindingService.Examine returns them. Only with with_findings.
 	Findings []*Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
@@ -879,7 +878,7 @@ func (x *GetActivityResponse) GetStreams() []*StreamActivity {
 	return nil
 }
 
-// NodeActivity is what one node does at present.
+// NodeActivity is what one node does now.
 type NodeActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of the node in the cluster.
@@ -915,7 +914,7 @@ type NodeActivity struct {
 	DiskForecast *DiskForecast `protobuf:"bytes,15,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
 	// What the node foretells of consumers, as in GetForecast.
 	ConsumerForecasts []*ConsumerForecast `protobuf:"bytes,16,rep,name=consumer_forecasts,json=consumerForecasts,proto3" json:"consumer_forecasts,omitempty"`
-	// Size at which the node begins a new segment, in bytes. Retention deletes whole segments.
+	// Size at which the node begins a new segment, in bytes. Retention deletes entire segments.
 	SegmentBytes uint64 `protobuf:"varint,17,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
 	// If the disk is full or will be: limits for the stream that grows most and for the largest one, if you may see them.
 	SizeLimits    []*SizeLimit `protobuf:"bytes,18,rep,name=size_limits,json=sizeLimits,proto3" json:"size_limits,omitempty"`
@@ -1143,7 +1142,7 @@ func (x *SizeLimit) GetLasts() *durationpb.Duration {
 	return nil
 }
 
-// StreamActivity is what happens in one stream at present, as far as the nodes answer.
+// StreamActivity is what happens in one stream now, as far as the nodes answer.
 type StreamActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -1169,7 +1168,7 @@ type StreamActivity struct {
 	Nodes []uint64 `protobuf:"varint,10,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
 	// Partitions that no node leads, although most of their replicas can store records.
 	Electing []uint32 `protobuf:"varint,11,rep,packed,name=electing,proto3" json:"electing,omitempty"`
-	// Partitions that take no publishes, because most of their replicas are down, full, hung, cut off or lagging.
+	// Partitions that take no publishes, because most of their replicas are down, full, hung, partitioned or lagging.
 	Stopped       []uint32 `protobuf:"varint,12,rep,packed,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1897,7 +1896,7 @@ func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
 
 type RebalanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stop spreading replicas. Moves that have begun are finished.
+	// Stop spreading replicas. Moves that have begun run to completion.
 	Stop bool `protobuf:"varint,1,opt,name=stop,proto3" json:"stop,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`

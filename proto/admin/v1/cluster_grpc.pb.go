@@ -43,7 +43,7 @@ const (
 type ClusterServiceClient interface {
 	// GetCluster returns the nodes of the cluster and its current problems.
 	GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*GetClusterResponse, error)
-	// GetActivity returns what the nodes and streams do at present: rates, readers, and how fast the disks are. The node that you ask
+	// GetActivity returns what the nodes and streams do now: rates, readers, and how fast the disks are. The node that you ask
 	// collects it from all nodes.
 	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
 	// TransferLeadership transfers the leadership of partitions to other nodes that have a replica. Clients find the new leaders by
@@ -176,7 +176,7 @@ func (c *clusterServiceClient) ListMoves(ctx context.Context, in *ListMovesReque
 type ClusterServiceServer interface {
 	// GetCluster returns the nodes of the cluster and its current problems.
 	GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error)
-	// GetActivity returns what the nodes and streams do at present: rates, readers, and how fast the disks are. The node that you ask
+	// GetActivity returns what the nodes and streams do now: rates, readers, and how fast the disks are. The node that you ask
 	// collects it from all nodes.
 	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
 	// TransferLeadership transfers the leadership of partitions to other nodes that have a replica. Clients find the new leaders by

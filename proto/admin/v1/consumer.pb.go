@@ -28,31 +28,31 @@ type Consumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the consumer.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "positions": each partition belongs to one member at a time. "queue": each record goes to one member, which acknowledges it.
+	// "positions": a consumer group, in which each partition belongs to one member at a time. "queue": each record goes to one member, which acknowledges it.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The subjects that the consumer gets.
 	Filters []string `protobuf:"bytes,3,rep,name=filters,proto3" json:"filters,omitempty"`
-	// Names of the programs that use the consumer at the moment.
+	// Names of the clients that use the consumer at the moment.
 	Members []string `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
-	// How far the consumer is behind, in all partitions together.
+	// The consumer's lag, in all partitions together.
 	Lag *Lag `protobuf:"bytes,5,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Number of partitions that the consumer reads.
 	Partitions uint32 `protobuf:"varint,6,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	// The partitions. Only GetConsumer and SeekConsumer return them.
 	PartitionStates []*ConsumerPartition `protobuf:"bytes,7,rep,name=partition_states,json=partitionStates,proto3" json:"partition_states,omitempty"`
-	// Settings of a queue. Absent for a consumer with positions.
+	// Settings of a queue. Absent for a consumer group.
 	Queue *QueueSettings `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The cluster forgets the consumer after this time without members. Absent: never.
 	Expire *durationpb.Duration `protobuf:"bytes,9,opt,name=expire,proto3" json:"expire,omitempty"`
 	// Number of partitions whose leader did not answer. The other fields do not count them.
 	UnknownPartitions uint32 `protobuf:"varint,10,opt,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
-	// Records a second that the consumer has finished in the last 10 to 15 seconds, with those that its filters leave out.
+	// Records a second that the consumer has processed in the last 10 to 15 seconds, with those that its filters leave out.
 	Speed float64 `protobuf:"fixed64,11,opt,name=speed,proto3" json:"speed,omitempty"`
-	// The partition with the longest idle time. Absent if the consumer has finished all records.
+	// The partition with the longest idle time. Absent if the consumer has processed all records.
 	MostIdle *ConsumerPartition `protobuf:"bytes,12,opt,name=most_idle,json=mostIdle,proto3" json:"most_idle,omitempty"`
 	// Names of the streams that the consumer reads.
 	Streams []string `protobuf:"bytes,13,rep,name=streams,proto3" json:"streams,omitempty"`
-	// Number of records that retention has deleted before the consumer had finished them, in all partitions together.
+	// Number of records that retention has deleted before the consumer had processed them, in all partitions together.
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
 	// The queue is full in at least one partition.
 	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
@@ -231,7 +231,7 @@ func (x *Consumer) GetLongestDelay() *durationpb.Duration {
 	return nil
 }
 
-// QueueSettings are the settings that a program gave a queue.
+// QueueSettings are the settings that a client gave a queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A record that is not answered for this long is delivered again.
@@ -307,7 +307,7 @@ func (x *QueueSettings) GetDeadLetter() string {
 // Lag says how far a consumer is behind.
 type Lag struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of records that the consumer has not finished.
+	// Number of records that the consumer has not processed: committed, acked, dead-lettered or dropped.
 	Records uint64 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
 	// About how many bytes these records use on disk.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -386,9 +386,9 @@ type ConsumerPartition struct {
 	StreamId uint64 `protobuf:"varint,2,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	// Number of the partition in the stream, from 0.
 	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
-	// The consumer has finished all records below this offset.
+	// The consumer has processed all records below this offset.
 	Position uint64 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
-	// Number of records above the position that are finished. Only a queue has them.
+	// Number of records above the committed offset that are acked, dead-lettered or dropped. Only a queue has them.
 	FinishedAbove uint64 `protobuf:"varint,5,opt,name=finished_above,json=finishedAbove,proto3" json:"finished_above,omitempty"`
 	// Number of records that workers have at the moment. Only a queue has them.
 	InFlight uint64 `protobuf:"varint,6,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
@@ -400,26 +400,26 @@ type ConsumerPartition struct {
 	StartOffset uint64 `protobuf:"varint,9,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
 	// The first offset that is not committed yet.
 	HighWatermark uint64 `protobuf:"varint,10,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
-	// How far the consumer is behind in this partition.
+	// The consumer's lag in this partition.
 	Lag *Lag `protobuf:"bytes,11,opt,name=lag,proto3" json:"lag,omitempty"`
-	// The owner has had records for this long and finished none of them: perhaps it hangs. Absent if it makes progress.
+	// The owner has had records for this long and processed none of them: perhaps it hangs. Absent if it makes progress.
 	Stalled *durationpb.Duration `protobuf:"bytes,12,opt,name=stalled,proto3" json:"stalled,omitempty"`
-	// The consumer has had unfinished records here for at least this long and finished none, with or without members. Absent if it has finished
+	// The consumer has had unprocessed records here for at least this long and processed none, with or without members. Absent if it has processed
 	// all records.
 	Idle *durationpb.Duration `protobuf:"bytes,13,opt,name=idle,proto3" json:"idle,omitempty"`
-	// Number of records that retention has deleted before the consumer had finished them. It can include records that do not match the filters.
+	// Number of records that retention has deleted before the consumer had processed them. It can include records that do not match the filters.
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
-	// The queue takes no later records until some are finished: 65,536 are with workers or wait for another delivery or their delay, or 524,288 runs
+	// The queue takes no later records until some are processed: 65,536 are with workers or wait for another delivery or their delay, or 524,288 runs
 	// of records wait for an earlier record with the same key.
 	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
-	// The oldest unfinished record, if it has failed or has waited for a while. ListConsumers leaves it out.
+	// The oldest unprocessed record, if it has failed or has waited for a while. ListConsumers leaves it out.
 	Oldest *UnfinishedRecord `protobuf:"bytes,16,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	// The position has not moved for at least this long, although there are unfinished records. A queue may finish later ones meanwhile.
+	// The committed offset has not moved for at least this long, although there are unprocessed records. A queue may ack later ones meanwhile.
 	PositionIdle *durationpb.Duration `protobuf:"bytes,17,opt,name=position_idle,json=positionIdle,proto3" json:"position_idle,omitempty"`
-	// The largest part of the next unfinished records that cannot be spread, 0 to 1. For a queue, that is the records with one key. With
-	// positions, it is those that would share a partition if the stream had twice as many. 0: not measured, because few records wait.
+	// The largest part of the next unprocessed records that cannot be spread, 0 to 1. For a queue, that is the records with one key. With
+	// a consumer group, it is those that would share a partition if the stream had twice as many. 0: not measured, because few records wait.
 	Crowding float64 `protobuf:"fixed64,18,opt,name=crowding,proto3" json:"crowding,omitempty"`
-	// Time since the consumer last lost records here. 0 while no program knows of the loss. Absent if the present leader has seen none.
+	// Time since the consumer last lost records here. 0 while no client knows of the loss. Absent if the current leader has seen none.
 	SinceLost *durationpb.Duration `protobuf:"bytes,19,opt,name=since_lost,json=sinceLost,proto3" json:"since_lost,omitempty"`
 	// How many of the lost records are known to match the filters.
 	LostAtLeast uint64 `protobuf:"varint,20,opt,name=lost_at_least,json=lostAtLeast,proto3" json:"lost_at_least,omitempty"`
@@ -427,7 +427,7 @@ type ConsumerPartition struct {
 	Rejoining bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
 	// A NATS client has paused the consumer until this time. Not set if it is not paused.
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
-	// Why a NATS push consumer may deliver nothing: the client that made it has lost a right. Empty if it may deliver.
+	// Why a NATS push consumer may deliver nothing: the client that made it has lost a permission. Empty if it may deliver.
 	Halted string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
 	// Number of records that are not due, or that wait for such a record of their key. They are not in lag or waiting. While no worker has room,
 	// those after the first record that is due may count as lag instead.
@@ -661,18 +661,18 @@ func (x *ConsumerPartition) GetLongestDelay() *durationpb.Duration {
 	return nil
 }
 
-// UnfinishedRecord is a record that a consumer has not finished.
+// UnfinishedRecord is a record that a consumer has not processed.
 type UnfinishedRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Offset of the record.
 	Offset uint64 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	// Its subject. Empty if the node would have to read too much, or from the object store.
+	// Its subject. Empty if the node would have to read too much, or from object storage.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// Its key. Empty if it has none, or if the subject is not known.
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Number of its deliveries that have failed. Only a queue has them.
 	Failures uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
-	// What the worker said after the last of them. Empty until the record has failed at the present leader.
+	// What the worker said after the last of them. Empty until the record has failed at the current leader.
 	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// The queue has given the record up, and has not stored its dead letter yet.
 	Rejected      bool `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
@@ -1259,15 +1259,15 @@ type Seek struct {
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// Number of the partition in the stream, from 0.
 	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// The position before.
+	// The previous committed offset.
 	From uint64 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
-	// The new position.
+	// The new committed offset.
 	To uint64 `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
-	// Number of finished records that the consumer gets again.
+	// Number of processed records that the consumer gets again.
 	Repeated uint64 `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`
-	// Number of unfinished records that the consumer does not get.
+	// Number of unprocessed records that the consumer does not get.
 	Skipped uint64 `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
-	// The two numbers are upper limits: the node would have to read too much, or from the object store, to count the records that match the filters.
+	// The two numbers are upper limits: the node would have to read too much, or from object storage, to count the records that match the filters.
 	AtMost        bool `protobuf:"varint,7,opt,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,7 +31,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ConsumerService returns, moves and removes consumers: the positions and work queues that the cluster remembers. Programs create
+// ConsumerService returns, moves and removes consumers: the consumer groups and work queues that the cluster remembers. Clients create
 // them when they use them for the first time.
 //
 // The node that you ask collects the answers of the leaders of all partitions.
@@ -40,10 +40,10 @@ type ConsumerServiceClient interface {
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
 	// GetConsumer returns one consumer with its partitions.
 	GetConsumer(ctx context.Context, in *GetConsumerRequest, opts ...grpc.CallOption) (*GetConsumerResponse, error)
-	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once. If a queue moves forward, its
-	// finished records stay finished. After any other move, all records from the new place on come again.
+	// SeekConsumer makes a consumer continue at another place. Its members continue from there at once. If a queue moves forward, its
+	// acked records stay acked. After any other move, all records from the new place on are redelivered.
 	SeekConsumer(ctx context.Context, in *SeekConsumerRequest, opts ...grpc.CallOption) (*SeekConsumerResponse, error)
-	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
+	// DeleteConsumer removes a consumer and its committed offsets. Clients that use it at the moment get an error.
 	DeleteConsumer(ctx context.Context, in *DeleteConsumerRequest, opts ...grpc.CallOption) (*DeleteConsumerResponse, error)
 	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
 	DeleteStreamConsumer(ctx context.Context, in *DeleteStreamConsumerRequest, opts ...grpc.CallOption) (*DeleteStreamConsumerResponse, error)
@@ -124,7 +124,7 @@ func (c *consumerServiceClient) RedriveConsumer(ctx context.Context, in *Redrive
 // All implementations must embed UnimplementedConsumerServiceServer
 // for forward compatibility.
 //
-// ConsumerService returns, moves and removes consumers: the positions and work queues that the cluster remembers. Programs create
+// ConsumerService returns, moves and removes consumers: the consumer groups and work queues that the cluster remembers. Clients create
 // them when they use them for the first time.
 //
 // The node that you ask collects the answers of the leaders of all partitions.
@@ -133,10 +133,10 @@ type ConsumerServiceServer interface {
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
 	// GetConsumer returns one consumer with its partitions.
 	GetConsumer(context.Context, *GetConsumerRequest) (*GetConsumerResponse, error)
-	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once. If a queue moves forward, its
-	// finished records stay finished. After any other move, all records from the new place on come again.
+	// SeekConsumer makes a consumer continue at another place. Its members continue from there at once. If a queue moves forward, its
+	// acked records stay acked. After any other move, all records from the new place on are redelivered.
 	SeekConsumer(context.Context, *SeekConsumerRequest) (*SeekConsumerResponse, error)
-	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
+	// DeleteConsumer removes a consumer and its committed offsets. Clients that use it at the moment get an error.
 	DeleteConsumer(context.Context, *DeleteConsumerRequest) (*DeleteConsumerResponse, error)
 	// DeleteStreamConsumer is DeleteConsumer for one stream. Consumers of the same name in other streams stay.
 	DeleteStreamConsumer(context.Context, *DeleteStreamConsumerRequest) (*DeleteStreamConsumerResponse, error)
@@ -345,12 +345,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// QueueService changes single records of work queues, and checks the rights to a queue.
+// QueueService changes single records of work queues, and checks the permissions for a queue.
 type QueueServiceClient interface {
-	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
+	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error)
-	// CheckQueue fails if the caller lacks a right that a queue or consumer with these settings needs. It changes nothing.
+	// CheckQueue fails if the caller lacks a permission that a queue or consumer with these settings needs. It changes nothing.
 	CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error)
 }
 
@@ -386,12 +386,12 @@ func (c *queueServiceClient) CheckQueue(ctx context.Context, in *CheckQueueReque
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
 //
-// QueueService changes single records of work queues, and checks the rights to a queue.
+// QueueService changes single records of work queues, and checks the permissions for a queue.
 type QueueServiceServer interface {
-	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
+	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error)
-	// CheckQueue fails if the caller lacks a right that a queue or consumer with these settings needs. It changes nothing.
+	// CheckQueue fails if the caller lacks a permission that a queue or consumer with these settings needs. It changes nothing.
 	CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
 }

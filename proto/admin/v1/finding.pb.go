@@ -25,7 +25,7 @@ type ExamineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "stream", "consumer", "node" or "subject". Default: whatever target names.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Name of a stream or consumer, number or address of a node, or a subject or filter. Default: the whole cluster.
+	// Name of a stream or consumer, number or address of a node, or a subject or filter. Default: the entire cluster.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	// Also return the state from which the findings come.
 	WithState     bool `protobuf:"varint,3,opt,name=with_state,json=withState,proto3" json:"with_state,omitempty"`
@@ -145,7 +145,7 @@ type Report struct {
 	About string `protobuf:"bytes,1,opt,name=about,proto3" json:"about,omitempty"`
 	// There is no problem and no warning.
 	Ok bool `protobuf:"varint,2,opt,name=ok,proto3" json:"ok,omitempty"`
-	// What it does at present, in a line.
+	// What it does now, in a line.
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// What was found, the most serious first.
 	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`

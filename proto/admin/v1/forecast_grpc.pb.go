@@ -26,7 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ForecastService forecasts for the whole cluster. Every node can answer, also without a majority. It asks all nodes, and waits up to two
+// ForecastService forecasts for the entire cluster. Every node can answer, also without a majority. It asks all nodes, and waits up to two
 // seconds for them.
 type ForecastServiceClient interface {
 	// GetClusterForecast says what will happen, or what would happen under some assumptions. It changes nothing. It leaves out the streams
@@ -56,7 +56,7 @@ func (c *forecastServiceClient) GetClusterForecast(ctx context.Context, in *GetC
 // All implementations must embed UnimplementedForecastServiceServer
 // for forward compatibility.
 //
-// ForecastService forecasts for the whole cluster. Every node can answer, also without a majority. It asks all nodes, and waits up to two
+// ForecastService forecasts for the entire cluster. Every node can answer, also without a majority. It asks all nodes, and waits up to two
 // seconds for them.
 type ForecastServiceServer interface {
 	// GetClusterForecast says what will happen, or what would happen under some assumptions. It changes nothing. It leaves out the streams

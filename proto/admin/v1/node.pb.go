@@ -29,7 +29,7 @@ type ForecastBasis int32
 const (
 	// There is no forecast, or the node does not say.
 	ForecastBasis_FORECAST_BASIS_UNSPECIFIED ForecastBasis = 0
-	// The forecast assumes that the present rate goes on.
+	// The forecast assumes that the present rate continues.
 	ForecastBasis_FORECAST_BASIS_PRESENT_RATE ForecastBasis = 1
 	// The node has learned the course of the day and the week from its history.
 	ForecastBasis_FORECAST_BASIS_LEARNED ForecastBasis = 2
@@ -540,7 +540,7 @@ type Forecast struct {
 	Stored *RateForecast `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`
 	// When the disk is full. Missing if stored has no values.
 	Disk *DiskForecast `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
-	// Consumers that are behind, and whose streams have a forecast.
+	// Consumers that lag, and whose streams have a forecast.
 	Consumers     []*ConsumerForecast `protobuf:"bytes,5,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -630,7 +630,7 @@ type RateForecast struct {
 	Sure bool `protobuf:"varint,7,opt,name=sure,proto3" json:"sure,omitempty"`
 	// How many earlier forecasts the node has compared with what came.
 	Compared uint32 `protobuf:"varint,8,opt,name=compared,proto3" json:"compared,omitempty"`
-	// Mean error of those forecasts with the present basis, as a part of the mean rate.
+	// Mean error of those forecasts with the current basis, as a part of the mean rate.
 	Error float64 `protobuf:"fixed64,9,opt,name=error,proto3" json:"error,omitempty"`
 	// Mean error of "the same as yesterday at this time" meanwhile.
 	YesterdayError float64 `protobuf:"fixed64,10,opt,name=yesterday_error,json=yesterdayError,proto3" json:"yesterday_error,omitempty"`
@@ -884,20 +884,20 @@ func (x *DiskForecast) GetWarns() bool {
 	return false
 }
 
-// ConsumerForecast says whether a consumer catches up at its present speed, in the partitions that the node leads.
+// ConsumerForecast says whether a consumer catches up at its current speed, in the partitions that the node leads.
 type ConsumerForecast struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// Name of the consumer.
 	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	// Number of records that it has not finished.
+	// Number of records that it has not processed.
 	LeftRecords uint64 `protobuf:"varint,3,opt,name=left_records,json=leftRecords,proto3" json:"left_records,omitempty"`
-	// Number of records that it finishes in a second.
+	// Number of records that it processes per second.
 	Speed float64 `protobuf:"fixed64,4,opt,name=speed,proto3" json:"speed,omitempty"`
 	// When it has caught up. Missing if that is not within a week.
 	CaughtUpTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=caught_up_time,json=caughtUpTime,proto3" json:"caught_up_time,omitempty"`
-	// When retention begins to delete records that it has not finished. Missing if that is not within a week, or not before it has caught up.
+	// When retention begins to delete records that it has not processed. Missing if that is not within a week, or not before it has caught up.
 	LosesTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=loses_time,json=losesTime,proto3" json:"loses_time,omitempty"`
 	// It loses records before this time with a probability of 10%, if its speed stays the same. Missing if that is not within a week.
 	EarlyTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=early_time,json=earlyTime,proto3" json:"early_time,omitempty"`

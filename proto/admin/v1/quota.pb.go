@@ -30,7 +30,7 @@ type Quota struct {
 	Limits *QuotaAmounts `protobuf:"bytes,2,opt,name=limits,proto3" json:"limits,omitempty"`
 	// How much of each limit is in use. Set by the node, if ListQuotasRequest.usage asks for it.
 	Used *QuotaAmounts `protobuf:"bytes,3,opt,name=used,proto3" json:"used,omitempty"`
-	// Names of the limits, as in QuotaAmounts, that have slowed down or refused a client in the last minute. Set with used.
+	// Names of the limits, as in QuotaAmounts, that have throttled or refused a client in the last minute. Set with used.
 	Reached       []string `protobuf:"bytes,4,rep,name=reached,proto3" json:"reached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -97,21 +97,21 @@ func (x *Quota) GetReached() []string {
 // QuotaAmounts has one number for each thing that a quota limits.
 type QuotaAmounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Bytes a second that the clients publish, in the whole cluster.
+	// Bytes a second that the clients publish, in the entire cluster.
 	PublishBytes uint64 `protobuf:"varint,1,opt,name=publish_bytes,json=publishBytes,proto3" json:"publish_bytes,omitempty"`
-	// Records a second that the clients publish, in the whole cluster.
+	// Records a second that the clients publish, in the entire cluster.
 	PublishRecords uint64 `protobuf:"varint,2,opt,name=publish_records,json=publishRecords,proto3" json:"publish_records,omitempty"`
-	// Bytes a second that the clients read, in the whole cluster.
+	// Bytes a second that the clients read, in the entire cluster.
 	ReadBytes uint64 `protobuf:"varint,3,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
-	// Records a second that the clients read, in the whole cluster.
+	// Records a second that the clients read, in the entire cluster.
 	ReadRecords uint64 `protobuf:"varint,4,opt,name=read_records,json=readRecords,proto3" json:"read_records,omitempty"`
 	// Connections to each node.
 	Connections uint64 `protobuf:"varint,5,opt,name=connections,proto3" json:"connections,omitempty"`
 	// Subscriptions at each node.
 	Subscriptions uint64 `protobuf:"varint,6,opt,name=subscriptions,proto3" json:"subscriptions,omitempty"`
-	// Streams that the clients have the right to create.
+	// Streams that the clients have the permission to create.
 	Streams uint64 `protobuf:"varint,7,opt,name=streams,proto3" json:"streams,omitempty"`
-	// Consumers and queues that the clients have the rights to use.
+	// Consumers and queues that the clients have the permissions to use.
 	Consumers uint64 `protobuf:"varint,8,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// Bytes in the streams that the clients may publish to. The replicas of a partition count once.
 	StoredBytes   uint64 `protobuf:"varint,9,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
@@ -281,7 +281,7 @@ type ListQuotasResponse struct {
 	Quotas []*Quota `protobuf:"bytes,1,rep,name=quotas,proto3" json:"quotas,omitempty"`
 	// Whether the node that you ask enforces quotas. A node without certificates does not know who its clients are.
 	Enforced bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
-	// Why the cluster cannot store a quota, or a rule with **, at present: it names a node to upgrade. Empty: it can.
+	// Why the cluster cannot store a quota, or an ACL with **, now: it names a node to upgrade. Empty: it can.
 	Unsupported   string `protobuf:"bytes,3,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -33,7 +33,7 @@ const (
 //
 // Every call is safe to repeat.
 type QuotaServiceClient interface {
-	// ListQuotas returns the quotas, ordered by name. A client that may not see rules gets only the quotas that hold for itself.
+	// ListQuotas returns the quotas, ordered by name. A client that may not see ACLs gets only the quotas that hold for itself.
 	ListQuotas(ctx context.Context, in *ListQuotasRequest, opts ...grpc.CallOption) (*ListQuotasResponse, error)
 	// SetQuota sets all limits of a client or role. It replaces the quota that the name has.
 	SetQuota(ctx context.Context, in *SetQuotaRequest, opts ...grpc.CallOption) (*SetQuotaResponse, error)
@@ -88,7 +88,7 @@ func (c *quotaServiceClient) RemoveQuota(ctx context.Context, in *RemoveQuotaReq
 //
 // Every call is safe to repeat.
 type QuotaServiceServer interface {
-	// ListQuotas returns the quotas, ordered by name. A client that may not see rules gets only the quotas that hold for itself.
+	// ListQuotas returns the quotas, ordered by name. A client that may not see ACLs gets only the quotas that hold for itself.
 	ListQuotas(context.Context, *ListQuotasRequest) (*ListQuotasResponse, error)
 	// SetQuota sets all limits of a client or role. It replaces the quota that the name has.
 	SetQuota(context.Context, *SetQuotaRequest) (*SetQuotaResponse, error)

@@ -30,7 +30,7 @@ type Stream struct {
 	// Name of the stream. It is unique among the streams that are not deleted.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of the stream in this cluster, which is never used for another stream. Set by the node. For a new stream with restoring, it is
-	// the number that the stream had before. The stream gets it again if it is free, so that saved positions stay right.
+	// the number that the stream had before. The stream gets it again if it is free, so that saved offsets stay valid.
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Filters for the subjects that the stream captures. Default for a new stream: name and name.>
 	Subjects []string `protobuf:"bytes,3,rep,name=subjects,proto3" json:"subjects,omitempty"`
@@ -62,9 +62,9 @@ type Stream struct {
 	// Whether the stream is being restored from a backup. Until that is done, clients cannot publish to it, and retention deletes nothing.
 	// It can be set only for a new stream. To end it, update it to false.
 	Restoring bool `protobuf:"varint,14,opt,name=restoring,proto3" json:"restoring,omitempty"`
-	// Which records move from the disks of the nodes to the object store of the setting tiering.store. Absent if none ever did.
+	// Which records move from the disks of the nodes to object storage of the setting tiering.store. Absent if none ever did.
 	Tiering *Tiering `protobuf:"bytes,15,opt,name=tiering,proto3" json:"tiering,omitempty"`
-	// For a deleted stream: bytes that it has in the object store, as far as the store answers. Purging the stream removes them. 0 unless the
+	// For a deleted stream: bytes that it has in object storage, as far as that answers. Purging the stream removes them. 0 unless the
 	// request asks for partition_states. Set by the node.
 	DeletedArchivedBytes uint64 `protobuf:"varint,16,opt,name=deleted_archived_bytes,json=deletedArchivedBytes,proto3" json:"deleted_archived_bytes,omitempty"`
 	// Whether max_bytes and max_records delete none of the oldest records. That holds for a stream with keep_latest, and for one that refuses
@@ -76,13 +76,13 @@ type Stream struct {
 	// Whether the stream is sealed: it takes no more records, and its subjects, retention and keep_latest stay as they are. Only
 	// UpdateStream sets it, and only if update_mask names it. It cannot be undone.
 	Sealed bool `protobuf:"varint,19,opt,name=sealed,proto3" json:"sealed,omitempty"`
-	// Filters that the stream has captured before. It may still have such records, so rights to the whole stream must cover them. Set by
+	// Filters that the stream has captured before. It may still have such records, so permissions on the entire stream must cover them. Set by
 	// the node. CreateStream takes them only with restoring. UpdateStream adds them, and only to a mirror.
 	FormerSubjects []string `protobuf:"bytes,20,rep,name=former_subjects,json=formerSubjects,proto3" json:"former_subjects,omitempty"`
 	// Present while the stream is a mirror: `tidewire mirror` copies the records of another stream into it with RestoreRecords. A mirror has
 	// restoring, but retention runs. It can be set only for a new stream, and ends with restoring.
 	Mirror *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
-	// "workqueue" or "interest" if the stream removes the records that one or all of its consumers have finished; otherwise empty. Set by the node.
+	// "workqueue" or "interest" if the stream removes the records that one or all of its consumers have acked; otherwise empty. Set by the node.
 	RemovesFinished string `protobuf:"bytes,22,opt,name=removes_finished,json=removesFinished,proto3" json:"removes_finished,omitempty"`
 	// How long each partition remembers the id of a record at least, among its last 262,144 ids: 2 minutes to 365 days. Absent: 2 minutes. The
 	// ids of NATS clients count for the duplicate_window that these have set.
@@ -375,7 +375,7 @@ func (x *Mirror) GetSettings() string {
 	return ""
 }
 
-// Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
+// Tiering says which records of a stream move to object storage. Readers get them from there, and retention counts them. Whole segments
 // move, after any of the limits lets all their records move. Without limits no more records move, and those that have moved stay there.
 type Tiering struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -513,7 +513,7 @@ type Partition struct {
 	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The replicas, the preferred leader first. Only GetStream returns them.
 	Replicas []*Replica `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// Size of the records that are in the object store, in bytes.
+	// Size of the records that are in object storage, in bytes.
 	ArchivedBytes uint64 `protobuf:"varint,8,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`
 	// How many offsets from start_offset on recoveries have skipped.
 	SkippedOffsets uint64 `protobuf:"varint,9,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
@@ -1916,7 +1916,7 @@ type ErasingReplica struct {
 	Reachable bool `protobuf:"varint,2,opt,name=reachable,proto3" json:"reachable,omitempty"`
 	// About how many bytes it still has to look at.
 	BytesLeft uint64 `protobuf:"varint,3,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
-	// Why it does not go on at present. Empty if it does.
+	// Why it does not continue now. Empty if it does.
 	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2038,7 +2038,7 @@ type ListErasuresResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The erasures that are not finished, by partition.
 	Erasures []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
-	// Partitions that have no leader at present. They may have erasures that are not listed.
+	// Partitions that have no leader now. They may have erasures that are not listed.
 	UnknownPartitions []uint32 `protobuf:"varint,2,rep,packed,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
 	// With removals_only: a number that changes when the deletes, purges, acks or rules of NATS clients remove single records. A copy that was
 	// made at another number may have records that the stream has removed.

@@ -786,7 +786,7 @@ type ConsumeRequest struct {
 	MinHighWatermark uint64 `protobuf:"varint,6,opt,name=min_high_watermark,json=minHighWatermark,proto3" json:"min_high_watermark,omitempty"`
 	// See every record that was acknowledged to anybody before the call. In a cluster this takes a round trip between nodes.
 	Linearizable bool `protobuf:"varint,7,opt,name=linearizable,proto3" json:"linearizable,omitempty"`
-	// The stream_id of the records that the program has read before. If the name belongs to another stream now, the call fails with
+	// The stream_id of the records that the client has read before. If the name belongs to another stream now, the call fails with
 	// UNKNOWN_STREAM instead of returning records of that stream. 0: any stream.
 	StreamId      uint64 `protobuf:"varint,8,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -960,7 +960,7 @@ func (x *ConsumeResponse) GetStreamId() uint64 {
 	return 0
 }
 
-// Position says how far a program is in one partition.
+// Position says how far a client is in one partition.
 type Position struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -969,9 +969,9 @@ type Position struct {
 	StreamId uint64 `protobuf:"varint,2,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	// Number of the partition in the stream, from 0.
 	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Offset after the last record that the program has finished.
+	// Offset after the last record that the client has processed.
 	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
-	// For a consumer: the delivery of that record. If the record has come again since, the node does not store the position, and sends the
+	// For a consumer: the delivery of that record. If the record has been redelivered since, the node does not store the position, and sends the
 	// problem NOT_HELD. 0: the node takes the position for that of the newest copy.
 	Delivery uint64 `protobuf:"varint,5,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// In the first request: when the position was valid. Use the stored_time of that record, or keep the value that the node has reported.
@@ -1062,19 +1062,19 @@ type ConsumeStreamRequest struct {
 	// request.
 	Start *Start `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	// In the first request: continue at these positions, and begin at start in the partitions that are not in the list. After that, if there is a
-	// consumer: the program has finished everything before these positions, and the cluster remembers it.
+	// consumer: the client has processed everything before these positions, and the cluster remembers it.
 	Positions []*Position `protobuf:"bytes,3,rep,name=positions,proto3" json:"positions,omitempty"`
-	// Name of a consumer. All programs that use the same name share the partitions, and continue where they were. Only in the first request.
+	// Name of a consumer. All clients that use the same name share the partitions, and continue where they were. Only in the first request.
 	Consumer string `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// The node may send this many records more. If the first request has none, the node sends records as fast as the client reads them. With a
-	// queue, it is how many records the program may have without an answer, by default 1.
+	// queue, it is how many records the client may have without an answer, by default 1.
 	Credit uint64 `protobuf:"varint,5,opt,name=credit,proto3" json:"credit,omitempty"`
-	// Name of a work queue. Each record goes to one of the programs that use the same name, and that program answers it. Only in the first request.
+	// Name of a work queue. Each record goes to one of the clients that use the same name, and that client answers it. Only in the first request.
 	Queue string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Settings of the queue. Absent: it keeps those that it has. Only in the first request.
 	QueueSettings *QueueSettings `protobuf:"bytes,7,opt,name=queue_settings,json=queueSettings,proto3" json:"queue_settings,omitempty"`
 	// What has become of records of the queue. When the client closes its direction, the node stores the answers, ends the call, and gives the
-	// records without an answer to other programs.
+	// records without an answer to other clients.
 	Answers []*Answer `protobuf:"bytes,8,rep,name=answers,proto3" json:"answers,omitempty"`
 	// The node sends positions before the first record, and then at this interval, which is at least 100 ms. Before that, it sends the problem
 	// UNKNOWN_STREAM for each stream in positions that is deleted. Absent: never. Only in the first request, and not with a consumer or a queue.
@@ -1176,11 +1176,11 @@ func (x *ConsumeStreamRequest) GetPositionsInterval() *durationpb.Duration {
 	return nil
 }
 
-// QueueSettings belong to a queue, and not to a program. An existing queue keeps the settings that are absent, 0 or empty here.
+// QueueSettings belong to a queue, and not to a client. An existing queue keeps the settings that are absent, 0 or empty here.
 // The defaults are those of a new queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How long a program may take for a record. Then another program gets it. Default 30 s.
+	// How long a client may take for a record. Then another client gets it. Default 30 s.
 	AckWait *durationpb.Duration `protobuf:"bytes,1,opt,name=ack_wait,json=ackWait,proto3" json:"ack_wait,omitempty"`
 	// How often the queue delivers a record before it becomes a dead letter. Default: for ever.
 	MaxDeliveries uint32 `protobuf:"varint,2,opt,name=max_deliveries,json=maxDeliveries,proto3" json:"max_deliveries,omitempty"`
@@ -1358,7 +1358,7 @@ type Answer_Done struct {
 }
 
 type Answer_Retry struct {
-	// The program has failed. Any program gets the record again after this time, or after the backoff of the queue if it is 0.
+	// The client has failed. Any client gets the record again after this time, or after the backoff of the queue if it is 0.
 	Retry *durationpb.Duration `protobuf:"bytes,3,opt,name=retry,proto3,oneof"`
 }
 
@@ -1368,7 +1368,7 @@ type Answer_Reject struct {
 }
 
 type Answer_Extend struct {
-	// The program needs more time: until this long from now, or for another ack_wait if it is 0.
+	// The client needs more time: until this long from now, or for another ack_wait if it is 0.
 	Extend *durationpb.Duration `protobuf:"bytes,5,opt,name=extend,proto3,oneof"`
 }
 
@@ -1456,9 +1456,9 @@ func (x *ConsumeStreamResponse) GetPositions() []*Position {
 // Problem says why records are missing.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The reason, as in the errors: "OFFSET_RANGE" (retention has deleted the records), "DATA_LOSS" (they are damaged in every copy),
+	// The reason, as in the errors: "OFFSET_RANGE" (retention has deleted the records), "DATA_LOSS" (they are corrupt in every copy),
 	// "UNKNOWN_STREAM" (the stream was deleted), "MALFORMED" or "BAD_CHECKSUM". "NOT_HELD" means that a position of a consumer was not stored,
-	// and that these records come again.
+	// and that these records are redelivered.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// What happened, in words.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
@@ -1838,7 +1838,7 @@ func (x *Replica) GetEpoch() uint64 {
 	return 0
 }
 
-// Entry is one value of a key, or its deletion.
+// Entry is one value of a key, or a tombstone.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The value.
@@ -1913,7 +1913,7 @@ func (x *Entry) GetDeleted() bool {
 
 type GetValueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the store.
+	// Name of the bucket.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The key. It must not be empty.
 	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
@@ -2012,7 +2012,7 @@ func (x *GetValueResponse) GetEntry() *Entry {
 
 type PutValueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the store.
+	// Name of the bucket.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The key. It must not be empty.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
@@ -2179,7 +2179,7 @@ func (x *PutValueResponse) GetRevision() uint64 {
 
 type DeleteValueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the store.
+	// Name of the bucket.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The key. It must not be empty.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
@@ -2302,7 +2302,7 @@ func (*DeleteValueResponse) Descriptor() ([]byte, []int) {
 
 type GetHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the store.
+	// Name of the bucket.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The key. It must not be empty.
 	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`

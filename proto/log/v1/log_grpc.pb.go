@@ -46,18 +46,18 @@ type LogServiceClient interface {
 	// Consume reads records of one partition once. To continue, call it again with next_offset.
 	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
 	// ConsumeStream reads all streams and partitions that a filter matches, and then waits for new records. The records of a partition come in
-	// order. With a queue, programs share the records, and answer each. The node sends the headers of its answer when the reading has begun.
+	// order. With a queue, clients share the records, and answer each. The node sends the headers of its answer when the reading has begun.
 	ConsumeStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumeStreamRequest, ConsumeStreamResponse], error)
 	// WatchNode tells which partitions the node has and leads, at once and after each change. Load balancers use it.
 	WatchNode(ctx context.Context, in *WatchNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchNodeResponse], error)
-	// GetValue returns the present value of a key in a key-value store. It sees every change that was acknowledged before the call.
+	// GetValue returns the current value of a key in a KV bucket. It sees every change that was acknowledged before the call.
 	GetValue(ctx context.Context, in *GetValueRequest, opts ...grpc.CallOption) (*GetValueResponse, error)
 	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
 	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
 	PutValue(ctx context.Context, in *PutValueRequest, opts ...grpc.CallOption) (*PutValueResponse, error)
 	// DeleteValue deletes the value of a key. It is no error if the key has none. A condition works as for PutValue.
 	DeleteValue(ctx context.Context, in *DeleteValueRequest, opts ...grpc.CallOption) (*DeleteValueResponse, error)
-	// GetHistory returns the changes of a key that the store still has, the oldest first.
+	// GetHistory returns the changes of a key that the bucket still has, the oldest first.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetHistoryResponse], error)
 }
 
@@ -199,18 +199,18 @@ type LogServiceServer interface {
 	// Consume reads records of one partition once. To continue, call it again with next_offset.
 	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)
 	// ConsumeStream reads all streams and partitions that a filter matches, and then waits for new records. The records of a partition come in
-	// order. With a queue, programs share the records, and answer each. The node sends the headers of its answer when the reading has begun.
+	// order. With a queue, clients share the records, and answer each. The node sends the headers of its answer when the reading has begun.
 	ConsumeStream(grpc.BidiStreamingServer[ConsumeStreamRequest, ConsumeStreamResponse]) error
 	// WatchNode tells which partitions the node has and leads, at once and after each change. Load balancers use it.
 	WatchNode(*WatchNodeRequest, grpc.ServerStreamingServer[WatchNodeResponse]) error
-	// GetValue returns the present value of a key in a key-value store. It sees every change that was acknowledged before the call.
+	// GetValue returns the current value of a key in a KV bucket. It sees every change that was acknowledged before the call.
 	GetValue(context.Context, *GetValueRequest) (*GetValueResponse, error)
 	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
 	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
 	PutValue(context.Context, *PutValueRequest) (*PutValueResponse, error)
 	// DeleteValue deletes the value of a key. It is no error if the key has none. A condition works as for PutValue.
 	DeleteValue(context.Context, *DeleteValueRequest) (*DeleteValueResponse, error)
-	// GetHistory returns the changes of a key that the store still has, the oldest first.
+	// GetHistory returns the changes of a key that the bucket still has, the oldest first.
 	GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error
 	mustEmbedUnimplementedLogServiceServer()
 }
