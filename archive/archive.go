@@ -47,7 +47,7 @@ const (
 
 var (
 	// ErrCorrupt means that the bytes are not those that a Writer wrote.
-	ErrCorrupt = errors.New("archive: damaged")
+	ErrCorrupt = errors.New("archive: corrupt")
 	// ErrVersion means that a later version of Tidewire wrote the archive.
 	ErrVersion = errors.New("archive: unknown version")
 	// ErrOrder means that a run does not follow the ones before it.

@@ -23,7 +23,7 @@ func TestAllowClients(t *testing.T) {
 
 func TestDeniedInWords(t *testing.T) {
 	for action, want := range map[Action]string{
-		Publish: `ann may not publish "s"`, CreateStream: `ann may not create the stream "s"`, DescribeAccess: `ann may not see rules and tokens`,
+		Publish: `ann may not publish "s"`, CreateStream: `ann may not create the stream "s"`, DescribeAccess: `ann may not see ACLs and tokens`,
 		Describe: `ann may not see the streams`, DescribeNode: `ann may not see "/metrics"`, TransferLeadership: `ann may not move leaderships of the stream "s"`,
 	} {
 		resource := map[Action]string{DescribeAccess: "", Describe: "", DescribeNode: "/metrics"}

@@ -79,7 +79,7 @@ func DefaultRules() []Rule {
 }
 
 // ErrRule means that a rule cannot be in a policy.
-var ErrRule = errors.New("invalid rule")
+var ErrRule = errors.New("invalid ACL")
 
 // Check returns an error that unwraps to ErrRule if the rule cannot be added to a policy. The error repeats no token.
 func (r *Rule) Check() error {
@@ -105,7 +105,7 @@ func (r *Rule) checkForm() error {
 	switch r.Effect {
 	case Member:
 		if r.Who == Everyone || r.Role == Everyone {
-			return bad("a role cannot have every client as a member: give the rights to * instead")
+			return bad("a role cannot have every client as a member: give the permissions to * instead")
 		}
 		if r.Role == r.Who {
 			return bad("%q cannot be a member of itself", r.Who)
@@ -119,11 +119,11 @@ func (r *Rule) checkForm() error {
 		return bad("effect %q is not allow, deny or member", r.Effect)
 	}
 	if len(r.Rights) == 0 {
-		return bad("it names no right: give publish, read, create or admin")
+		return bad("it names no permission: give publish, read, create or admin")
 	}
 	for _, right := range r.Rights {
 		if !slices.Contains(Rights, right) {
-			return bad("%q is not a right: give publish, read, create or admin", right)
+			return bad("%q is not a permission: give publish, read, create or admin", right)
 		}
 	}
 	if strings.HasSuffix(r.Subject, ">"+andBelow) {
@@ -148,7 +148,7 @@ func checkSpelling(name string) error {
 	case len(name) > maxName:
 		return fmt.Errorf("a name has %d bytes, and the limit is %d", len(name), maxName)
 	case strings.Contains(name, "*"):
-		return fmt.Errorf("%q cannot be a name: * stands for every client only if it is alone; to give a right to several clients, give it to a role", name)
+		return fmt.Errorf("%q cannot be a name: * stands for every client only if it is alone; to give a permission to several clients, give it to a role", name)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == ',' || r == 0x7f }):
 		return fmt.Errorf("%q cannot be a name: it has spaces, commas or control characters", name)
 	}

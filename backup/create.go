@@ -133,7 +133,7 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		return nil, err
 	}
 	if len(faults) > 0 {
-		return nil, fmt.Errorf("the store has lost a part while the backup ran: %w", &faults[0])
+		return nil, fmt.Errorf("the repository has lost a part while the backup ran: %w", &faults[0])
 	}
 	if err := m.write(ctx, store); err != nil {
 		return nil, err
@@ -360,7 +360,7 @@ func (j *job) same(ctx context.Context, chunks []Chunk) (bool, error) {
 			return false, ignoreGone(err)
 		}
 		if differ {
-			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read as a whole", j.where()))
+			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read in full", j.where()))
 		}
 		return !differ, nil
 	}

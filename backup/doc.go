@@ -49,7 +49,7 @@ var (
 	// ErrNoBackup means that the store has no backup of this name, or none at all.
 	ErrNoBackup = errors.New("there is no such backup")
 	// ErrDamaged means that an object of a backup is missing or was changed.
-	ErrDamaged = errors.New("the backup is damaged")
+	ErrDamaged = errors.New("the backup is corrupt")
 	// ErrVersion means that a later version of Tidewire made the backup.
 	ErrVersion = errors.New("a later version of Tidewire made this backup: use that version")
 	// ErrLocked means that another command changes the store at the moment.

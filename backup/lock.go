@@ -139,7 +139,7 @@ func (l *lock) prove(ctx context.Context) error {
 		return err
 	}
 	return &objects.Error{Do: "lock " + l.store.String(), Kind: objects.ErrRefused,
-		Why: "the store ignores conditional writes (If-None-Match), so two commands could destroy each other's backups: use a service that has them, or a directory"}
+		Why: "the repository ignores conditional writes (If-None-Match), so two commands could destroy each other's backups: use a service that has them, or a directory"}
 }
 
 // keep writes the lock anew until stop is closed. It gives the lock up before another command may take it for abandoned.

@@ -18,7 +18,7 @@ func (r Range) Loss() string {
 	if r.skipped() {
 		return fmt.Sprintf("any records at offsets %d to %d were lost with their replicas: the backup lacks them", r.First, r.End-1)
 	}
-	return fmt.Sprintf("offsets %d to %d are damaged, and no good copy exists: the backup lacks them", r.First, r.End-1)
+	return fmt.Sprintf("offsets %d to %d are corrupt, and no good copy exists: the backup lacks them", r.First, r.End-1)
 }
 
 // addLoss notes offsets that the cluster has lost, and names the earlier backup if that reaches into them.

@@ -18,7 +18,7 @@ type Fault struct {
 	Partition int    `json:"partition" doc:"number of the partition"`
 	First     uint64 `json:"first" doc:"first offset of the part"`
 	End       uint64 `json:"end" doc:"offset after the last one of the part"`
-	Object    string `json:"object" doc:"name of the object in the store"`
+	Object    string `json:"object" doc:"name of the object in the repository"`
 	Why       string `json:"why" doc:"what is wrong with it"`
 }
 

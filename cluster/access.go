@@ -74,8 +74,8 @@ func (a *Access) Verify(shown creds.Token, now time.Time) *Token {
 
 // Reasons of an *AccessError. It can also have ErrLimit.
 var (
-	ErrLockout     = errors.New("cluster: nobody could change the rules")
-	ErrUnknownRule = errors.New("cluster: unknown rule")
+	ErrLockout     = errors.New("cluster: nobody could change the ACLs")
+	ErrUnknownRule = errors.New("cluster: unknown ACL")
 	ErrToken       = errors.New("cluster: invalid token")
 )
 
@@ -132,7 +132,7 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 	switch {
 	case !changed:
 	case len(a.Rules) > auth.MaxRules:
-		r.err = &AccessError{fmt.Sprintf("there would be %d rules, and the limit is %d: remove some, or give a right to a role instead of to each client",
+		r.err = &AccessError{fmt.Sprintf("there would be %d ACLs, and the limit is %d: remove some, or give a permission to a role instead of to each client",
 			len(a.Rules), auth.MaxRules), ErrLimit}
 	default:
 		r.err = a.lockout(cmd)
@@ -143,15 +143,15 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 // lockout returns an error if nobody could change the rules after cmd, or not the client that asks for cmd. Rules can give rights to names
 // that no client has. So if the client that makes a change keeps its right, there is certainly somebody with that right.
 func (a *Access) lockout(cmd *command) error {
-	with, why := "with this rule", "it denies the right admin to everybody who has it on >"
+	with, why := "with this ACL", "it denies the admin permission to everybody who has it on >"
 	if cmd.Op == opRemoveRules {
-		with, why = "without this rule", "first give somebody else the right admin on >"
+		with, why = "without this ACL", "first give somebody else the admin permission on >"
 	}
 	switch {
 	case !auth.Administered(a.Rules):
-		return &AccessError{with + " nobody could change the rules any more: " + why, ErrLockout}
+		return &AccessError{with + " nobody could change the ACLs any more: " + why, ErrLockout}
 	case cmd.By != "" && !auth.Administers(a.Rules, cmd.By):
-		return &AccessError{fmt.Sprintf("%s you, %s, could not change the rules any more: let another administrator make the change, which proves that there is one",
+		return &AccessError{fmt.Sprintf("%s you, %s, could not change the ACLs any more: let another administrator make the change, which proves that there is one",
 			with, cmd.By), ErrLockout}
 	}
 	return nil
@@ -161,7 +161,7 @@ func (a *Access) lockout(cmd *command) error {
 func (a *Access) removeRules(cmd *command) (r result, changed bool) {
 	for _, rule := range cmd.Rules {
 		if rule.ID == 0 || rule.ID >= a.NextRule {
-			return result{err: &AccessError{fmt.Sprintf("there is no rule %d", rule.ID), ErrUnknownRule}}, false
+			return result{err: &AccessError{fmt.Sprintf("there is no ACL %d", rule.ID), ErrUnknownRule}}, false
 		}
 	}
 	var kept []auth.Rule

@@ -202,7 +202,7 @@ func (d *decider) giveUp() bool {
 			}
 		}
 		if len(a.Shifts) > 0 {
-			a.Change = fmt.Sprintf("The cluster gives up moving %s there.", prose.Plural(len(a.Shifts), "replica"))
+			a.Change = fmt.Sprintf("The cluster stops moving %s there.", prose.Plural(len(a.Shifts), "replica"))
 			d.steps = append(d.steps, Step{a, StatusDue})
 			return true
 		}

@@ -48,10 +48,10 @@ func (d *decider) shares(id uint64) bool {
 // restore lets a node lead again if its disk has been well for long enough.
 func (d *decider) restore(id uint64, after time.Duration) {
 	if well := d.seen.lasted(id, Well); well >= after {
-		d.steps = append(d.steps, Step{Action{Kind: KindDiskWell, Node: id, Reason: fmt.Sprintf("The disk of node %d has been well for %s.", id, prose.Roughly(well)),
+		d.steps = append(d.steps, Step{Action{Kind: KindDiskWell, Node: id, Reason: fmt.Sprintf("The disk of node %d has been healthy for %s.", id, prose.Roughly(well)),
 			Change: "The autopilot gives its leaderships back."}, StatusDue})
 		return
 	}
 	d.say(StatusDoing, KindDiskSlow, id, fmt.Sprintf("The disk of node %d was found slow.", id),
-		"The autopilot lets other nodes lead until it has been well for %s.", prose.Roughly(after))
+		"The autopilot lets other nodes lead until it has been healthy for %s.", prose.Roughly(after))
 }

@@ -59,7 +59,7 @@ func (d *decider) explainZones() {
 	reason := fmt.Sprintf("%s several replicas in one zone, such as that on node %d in zone %s.", prose.Numbered(count, "partition has", "partitions have"), node, d.zones[node])
 	from, _ := d.otherZone(first, d.targets(func(uint64) bool { return true }), func(_ uint64, to *space) bool { return to.pressure(first.size) <= 1 })
 	if from == 0 || !d.sound(first) {
-		d.say(StatusCannot, KindZone, node, reason, "The autopilot cannot spread them: nodes that it needs are down, drained, slow or too full. Mend these, or add a node to a zone that lacks one.")
+		d.say(StatusCannot, KindZone, node, reason, "The autopilot cannot spread them: nodes that it needs are down, drained, slow or too full. Fix these, or add a node to a zone that lacks one.")
 	} else {
 		d.wait(KindZone, node, reason, first, "The autopilot moves a partition at most once a day, so it waits. `tidewire cluster rebalance` spreads them now.")
 	}

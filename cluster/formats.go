@@ -176,7 +176,7 @@ func (c *Catalog) Use(ctx context.Context, format int) error {
 // command must be the same in all versions.
 func (s *State) refuseOlder(cmd *command) error {
 	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.Knows() < s.Format {
-		return fmt.Errorf("%w: the cluster uses functions that the version of Tidewire on node %d.%d does not know: start that node with the version of the others",
+		return fmt.Errorf("%w: the cluster uses features that the version of Tidewire on node %d.%d does not know: start that node with the version of the others",
 			raft.ErrRefused, cmd.Member.ID, cmd.Member.Incarnation)
 	}
 	return nil

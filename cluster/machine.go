@@ -217,7 +217,7 @@ func (m *machine) Apply(e storage.Entry) any {
 func decode(e storage.Entry, cmd *command) error {
 	switch {
 	case e.Payload == nil:
-		return fmt.Errorf("%w: the command at index %d is damaged on disk, and no other replica has it", ErrCatalog, e.Index)
+		return fmt.Errorf("%w: the command at index %d is corrupt on disk, and no other replica has it", ErrCatalog, e.Index)
 	case json.Unmarshal(e.Payload, cmd) != nil:
 		return fmt.Errorf("%w: the command at index %d cannot be decoded", ErrCatalog, e.Index)
 	case cmd.Format < 1 || cmd.Format > commandFormat || opFormat[cmd.Op] == 0:

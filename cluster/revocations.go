@@ -53,7 +53,7 @@ func (a *Access) revoke(cmd *command) (r result, changed bool) {
 		return result{err: &AccessError{"you would have no valid certificate afterwards: revoke it with another certificate or token of an administrator, " +
 			"which proves that there is one", ErrLockout}}, false
 	case len(a.Revoked) >= MaxRevocations && cmd.Op != opForgetNode:
-		return result{err: &AccessError{fmt.Sprintf("%d certificates are revoked, which is the limit: remove the rules of the client instead", len(a.Revoked)), ErrLimit}}, false
+		return result{err: &AccessError{fmt.Sprintf("%d certificates are revoked, which is the limit: remove the ACLs of the client instead", len(a.Revoked)), ErrLimit}}, false
 	}
 	added := *cmd.Revoke
 	added.Time = cmd.Now
@@ -123,9 +123,9 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	case left <= len(s.members())/2:
 		return refuse("it is the certificate of %s, and the other nodes are no majority: first give each of them a certificate with a new key", nameNodes(holders))
 	case up <= len(s.members())/2:
-		return refuse("it is the certificate of %s, and the other nodes that answer are no majority: first bring back %s", nameNodes(holders), nameNodes(down))
+		return refuse("it is the certificate of %s, and the other nodes that answer are not a majority: first start or fix %s", nameNodes(holders), nameNodes(down))
 	case !force:
-		return refuse("it is the certificate of %s, which the cluster would cut off: first put a certificate with a new key there, or give --force", nameNodes(holders))
+		return refuse("it is the certificate of %s, which the cluster would disconnect: first put a certificate with a new key there, or give --force", nameNodes(holders))
 	}
 	r.Role, r.Node = creds.Node, holders[0]
 	return nil

@@ -51,7 +51,7 @@ func TestRevocationOfNodes(t *testing.T) {
 		want  string // in the error
 	}{
 		{stateWithKeys(1, 2, 3), Revocation{Key: keyOf(4)}, false, ""},
-		{stateWithKeys(1, 2, 3), Revocation{Key: keyOf(3)}, false, "node 3, which the cluster would cut off"},
+		{stateWithKeys(1, 2, 3), Revocation{Key: keyOf(3)}, false, "node 3, which the cluster would disconnect"},
 		{stateWithKeys(1, 2, 3), Revocation{Node: 3}, true, ""},
 		{stateWithKeys(1, 2, 2), Revocation{Node: 3}, true, "nodes 2, 3, and the other nodes are no majority"},
 		{stateWithKeys(1), Revocation{Node: 1}, true, "no majority"},

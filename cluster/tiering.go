@@ -19,5 +19,5 @@ func (t *Tiering) Moves() bool { return t != nil && (t.After > 0 || t.Bytes > 0)
 func (t *Tiering) Age() time.Duration { return time.Duration(t.After) * time.Millisecond }
 
 func noTiering(stream string) error {
-	return &StreamError{stream, 0, "keeps the newest records of each key, and these have to stay on the nodes: leave out either tiering or the limit for each key", ErrUnsupported}
+	return &StreamError{stream, 0, "keeps the newest records of each key, and these have to stay on the nodes: leave out either tiered storage or the limit for each key", ErrUnsupported}
 }

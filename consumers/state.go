@@ -267,7 +267,7 @@ func (c *Commands) Told(id, below uint64) { c.numbers(opTold, id, below) }
 func (s *State) Apply(data []byte) error {
 	d := decoder{b: data}
 	if v := d.byte(); v != version {
-		d.fail("commands of version %d, this program reads %d", v, version)
+		d.fail("commands of version %d, this binary reads %d", v, version)
 	}
 	for len(d.b) > 0 {
 		switch op := d.byte(); op {
@@ -533,7 +533,7 @@ func (s *State) Restore(data []byte) error {
 	d := decoder{b: data}
 	v := d.byte()
 	if v < version || v > metadataVersion {
-		d.fail("a state of version %d, this program reads up to %d", v, metadataVersion)
+		d.fail("a state of version %d, this binary reads up to %d", v, metadataVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)

@@ -371,7 +371,7 @@ func (one *series) encode(b []byte, name string) []byte {
 	return b
 }
 
-var errDamaged = errors.New("the file is damaged")
+var errDamaged = errors.New("the file is corrupt")
 
 // decode adds the series of one day.
 func (s *Store) decode(b []byte, at int64) error {

@@ -109,7 +109,7 @@ func TestDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := Open(rootOf(t, dir), ".", 4, end)
-	if err == nil || !strings.Contains(err.Error(), "2026-03-02.rates is set aside: the file is damaged") {
+	if err == nil || !strings.Contains(err.Error(), "2026-03-02.rates is set aside: the file is corrupt") {
 		t.Errorf("opened with %v", err)
 	}
 	if y := s.History("wave", end); len(y) != 3*day || !math.IsNaN(y[day]) || math.IsNaN(y[2*day]) {

@@ -23,9 +23,9 @@ var (
 	// ErrExists means that PutNew found an object of this name.
 	ErrExists = errors.New("there is an object of this name already")
 	// ErrRefused means that a person must change something: the URL, the credentials, the rights, a full disk, the clock.
-	ErrRefused = errors.New("the store refuses")
+	ErrRefused = errors.New("the object storage refuses the request")
 	// ErrUnavailable means that the store does not answer, or answers that it is too busy. The call has been retried for a while. Try again later.
-	ErrUnavailable = errors.New("the store is not available")
+	ErrUnavailable = errors.New("the object storage is not available")
 )
 
 // Store keeps whole objects. It is safe for concurrent use.
@@ -88,7 +88,7 @@ func Open(address string) (Store, error) {
 	scheme, _, found := strings.Cut(address, "://")
 	switch {
 	case address == "":
-		return nil, errors.New("the address of the store is empty: give a directory, or s3://BUCKET/PREFIX")
+		return nil, errors.New("the storage address is empty: give a directory, or s3://BUCKET/PREFIX")
 	case !found:
 		return openDirectory(address)
 	case scheme == "file":
@@ -100,7 +100,7 @@ func Open(address string) (Store, error) {
 	case scheme == "s3":
 		return openS3(address, "")
 	}
-	return nil, fmt.Errorf("there are no stores of kind %q: give a directory, or s3://BUCKET/PREFIX", scheme)
+	return nil, fmt.Errorf("there is no storage of kind %q: give a directory, or s3://BUCKET/PREFIX", scheme)
 }
 
 // Check returns an error if the store does not answer, or does not let the program list objects.

@@ -216,7 +216,7 @@ func TestNames(t *testing.T) {
 func TestOpenRefuses(t *testing.T) {
 	for address, says := range map[string]string{
 		"":                                   "is empty",
-		"gs://bucket":                        `no stores of kind "gs"`,
+		"gs://bucket":                        `no storage of kind "gs"`,
 		"file://host/dir":                    "file:///PATH",
 		"s3://":                              "not the name of a bucket",
 		"s3://my..bucket":                    "not the name of a bucket",
@@ -302,7 +302,7 @@ func TestS3Answers(t *testing.T) {
 	}{
 		{503, "SlowDown", ErrUnavailable, "too busy"},
 		{429, "TooManyRequests", ErrUnavailable, "too busy"},
-		{500, "InternalError", ErrUnavailable, "error of its own"},
+		{500, "InternalError", ErrUnavailable, "internal error"},
 		{403, "AccessDenied", ErrRefused, "allow s3:"},
 		{403, "InvalidAccessKeyId", ErrRefused, "AWS_ACCESS_KEY_ID"},
 		{403, "SignatureDoesNotMatch", ErrRefused, "AWS_SECRET_ACCESS_KEY"},
@@ -311,7 +311,7 @@ func TestS3Answers(t *testing.T) {
 		{301, "PermanentRedirect", ErrRefused, "region="},
 		{400, "ExpiredToken", ErrRefused, "renew"},
 		{404, "NoSuchBucket", ErrRefused, "there is no bucket tidewire"},
-		{400, "BadDigest", ErrUnavailable, "did not arrive whole"},
+		{400, "BadDigest", ErrUnavailable, "did not arrive intact"},
 		{418, "Teapot", ErrRefused, "418 Teapot"},
 	} {
 		server.SetFault(func(w http.ResponseWriter, _ *http.Request) bool { return s3test.Answer(w, c.status, c.code) })

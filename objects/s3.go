@@ -62,14 +62,14 @@ func Release(store Store) {
 func openS3(address, roleService string) (Store, error) {
 	u, err := url.Parse(address)
 	if err != nil {
-		return nil, fmt.Errorf("the address of the store is not a URL: %w", errors.Unwrap(err)) // without the URL: it may have a secret
+		return nil, fmt.Errorf("the storage address is not a URL: %w", errors.Unwrap(err)) // without the URL: it may have a secret
 	}
 	if u.User != nil {
-		return nil, errors.New("the address of a store must not have credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
+		return nil, errors.New("a storage address must not have credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
 	}
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
-		return nil, fmt.Errorf("the options after the ? in the address of the store: %w", err)
+		return nil, fmt.Errorf("the options after the ? in the storage address: %w", err)
 	}
 	if err := checkBucket(u.Host); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func openS3(address, roleService string) (Store, error) {
 				return nil, fmt.Errorf("role=%s is unknown: role=instance takes the credentials of this machine or pod", v)
 			}
 		default:
-			return nil, fmt.Errorf("the address of a store has no option %q: there are endpoint, region and role", key)
+			return nil, fmt.Errorf("a storage address has no option %q: there are endpoint, region and role", key)
 		}
 	}
 	region := s.region
@@ -125,7 +125,7 @@ func openS3(address, roleService string) (Store, error) {
 	client, err := minio.NewCore(s.endpoint, &minio.Options{Creds: credentials.New(&chain{providers: providers, role: role != ""}), Secure: secure, Region: region,
 		Transport: transport, MaxRetries: 1}) // call retries
 	if err != nil {
-		return nil, fmt.Errorf("the address of the store: %w", err)
+		return nil, fmt.Errorf("the storage address: %w", err)
 	}
 	s.client, s.transport = *client, transport
 	s.url = (&url.URL{Scheme: "s3", Host: s.bucket, Path: "/" + strings.TrimSuffix(s.prefix, "/"), RawQuery: u.RawQuery}).String()
@@ -472,9 +472,9 @@ func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
 	case "PreconditionFailed":
 		return "there is an object of this name already", ErrExists
 	case "RequestTimeTooSkewed":
-		return "the clock of this machine differs too much from the one of the store: synchronize it", ErrRefused
+		return "the clock of this machine differs too much from that of the object storage: synchronize it", ErrRefused
 	case "InvalidAccessKeyId":
-		return "the store does not know this access key: correct AWS_ACCESS_KEY_ID", ErrRefused
+		return "the object storage does not know this access key: correct AWS_ACCESS_KEY_ID", ErrRefused
 	case "SignatureDoesNotMatch":
 		return "the secret key is wrong: correct AWS_SECRET_ACCESS_KEY", ErrRefused
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException", "PermanentRedirect", "TemporaryRedirect":
@@ -486,7 +486,7 @@ func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
 	case "ExpiredToken", "ExpiredTokenException", "InvalidToken", "TokenRefreshRequired":
 		return "the credentials have expired: renew them", ErrRefused
 	case "BadDigest", "IncompleteBody", "RequestTimeout", "XAmzContentSHA256Mismatch", "ConditionalRequestConflict", "OperationAborted":
-		return fmt.Sprintf("the data did not arrive whole (%s): try again", r.Code), ErrUnavailable
+		return fmt.Sprintf("the data did not arrive intact (%s): try again", r.Code), ErrUnavailable
 	case "NotImplemented":
 		return fmt.Sprintf("%s cannot do this (%s): use a service with conditional writes", s.endpoint, plain(r)), ErrRefused
 	}
@@ -496,13 +496,13 @@ func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
 	case r.StatusCode == http.StatusPreconditionFailed:
 		return "there is an object of this name already", ErrExists
 	case r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusServiceUnavailable || strings.HasPrefix(r.Code, "SlowDown"):
-		return fmt.Sprintf("the store is too busy (%s): try again later", plain(r)), ErrUnavailable
+		return fmt.Sprintf("the object storage is too busy (%s): try again later", plain(r)), ErrUnavailable
 	case r.StatusCode >= 500:
-		return fmt.Sprintf("the store has an error of its own (%s): try again later", plain(r)), ErrUnavailable
+		return fmt.Sprintf("the object storage has an internal error (%s): try again later", plain(r)), ErrUnavailable
 	case r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
-		return "the store denies access: allow s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject on " + s.bucket + " to these credentials", ErrRefused
+		return "the object storage denies access: allow s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject on " + s.bucket + " to these credentials", ErrRefused
 	}
-	return fmt.Sprintf("the store answers %s: check the address", plain(r)), ErrRefused
+	return fmt.Sprintf("the object storage answers %s: check the address", plain(r)), ErrRefused
 }
 
 // plain returns the code and the status of an answer.

@@ -176,7 +176,7 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("raft: %s: version %d, this program reads %d", e.What, e.Version, e.Reads)
+	return fmt.Sprintf("raft: %s: version %d, this binary reads %d", e.What, e.Version, e.Reads)
 }
 func (e *VersionError) Unwrap() []error { return []error{ErrFormat, storage.ErrVersion} }
 

@@ -53,7 +53,7 @@ func (g *Group) damaged(err error) {
 	if !g.reported.CompareAndSwap(0, uint64(damage.FirstIndex)) {
 		return
 	}
-	g.logger.Error("an entry is needed but damaged", zap.Error(err))
+	g.logger.Error("an entry is needed but corrupt", zap.Error(err))
 	g.goBackground(func() {
 		if g.cfg.Compact { // nobody else repairs a log without readers
 			if done, err := g.Repair(g.ctx, damage, nil); err == nil && (len(done.Left) == 0 || g.logs.lost.has(damage.FirstIndex)) {
@@ -67,7 +67,7 @@ func (g *Group) damaged(err error) {
 				if err == nil {
 					return
 				}
-				g.logger.Warn("the leader has a damaged log, and no other voter took over", zap.Error(err))
+				g.logger.Warn("the leader has a corrupt log, and no other voter took over", zap.Error(err))
 			}
 		}
 		select { // until the next attempt

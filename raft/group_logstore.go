@@ -165,7 +165,7 @@ func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 		s.damaged(err)
 		return e, err
 	}
-	s.logger.Error("a damaged entry is skipped; its records, and the sequences of their producers, are lost", zap.Uint64("index", uint64(i)))
+	s.logger.Error("a corrupt entry is skipped; its records, and the sequences of their producers, are lost", zap.Uint64("index", uint64(i)))
 	return s.header(i)
 }
 
@@ -229,7 +229,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		if l.Type == hraft.LogCommand {
 			if s.chainLost.Load() >= l.Term {
-				return s.refuse(fmt.Errorf("raft: index %d: the log is damaged, so the last valid entry of term %d is unknown", l.Index, l.Term))
+				return s.refuse(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown", l.Index, l.Term))
 			}
 			var err error
 			if e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data); err != nil {

@@ -55,7 +55,7 @@ func (p *Partition) release(to storage.Offset, leader ServerID) error {
 // noAttachment is the Attachment of a partition without one.
 type noAttachment struct{}
 
-var errNoAttachment = errors.New("raft: this program does not use control entries")
+var errNoAttachment = errors.New("raft: this binary does not use control entries")
 
 func (noAttachment) Apply([]byte) error { return errNoAttachment }
 func (noAttachment) Snapshot() []byte   { return nil }

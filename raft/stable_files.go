@@ -165,7 +165,7 @@ func callBolt(path string, call func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %s is damaged (%v): restore it from a backup", ErrStable, path, r)
+			err = fmt.Errorf("%w: %s is corrupt (%v): restore it from a backup", ErrStable, path, r)
 		}
 	}()
 	err = call()
@@ -179,7 +179,7 @@ func callBolt(path string, call func() error) (err error) {
 	case errors.As(err, &file), errors.As(err, &kernel), errors.Is(err, berrors.ErrTimeout):
 		return fmt.Errorf("raft: %s: %w", path, err)
 	}
-	return fmt.Errorf("%w: %s is damaged: %w: restore it from a backup", ErrStable, path, err)
+	return fmt.Errorf("%w: %s is corrupt: %w: restore it from a backup", ErrStable, path, err)
 }
 
 // rebuild replaces file i by a new one with all ballots and those in more. The caller holds writing, or no other goroutine has s yet.

@@ -9,7 +9,7 @@ import (
 var (
 	ErrClosed     = errors.New("storage: log is closed")
 	ErrFailed     = errors.New("storage: log stopped after a failed write")
-	ErrCorrupt    = errors.New("storage: data is damaged")
+	ErrCorrupt    = errors.New("storage: data is corrupt")
 	ErrNotFound   = errors.New("storage: no such entry")
 	ErrOutOfRange = errors.New("storage: offset is out of range")
 	ErrCold       = errors.New("storage: position is not in memory")
@@ -36,7 +36,7 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("storage: %s is damaged at byte %d: %s (entries [%d, %d), offsets [%d, %d))",
+	return fmt.Sprintf("storage: %s is corrupt at byte %d: %s (entries [%d, %d), offsets [%d, %d))",
 		e.Path, e.Position, e.Reason, e.FirstIndex, e.EndIndex, e.Start, e.End)
 }
 
@@ -97,7 +97,7 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("storage: %s has format version %d; this program reads up to %d", e.Path, e.Version, e.Reads)
+	return fmt.Sprintf("storage: %s has format version %d; this binary reads up to %d", e.Path, e.Version, e.Reads)
 }
 
 func (e *VersionError) Unwrap() error { return ErrVersion }

@@ -260,7 +260,7 @@ func parseKey(b []byte) (crypto.Signer, error) {
 		case "PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY":
 			key, err := helpers.ParsePrivateKeyPEM(pem.EncodeToMemory(block))
 			if err != nil {
-				return nil, errors.New("is damaged: its private key cannot be read")
+				return nil, errors.New("is corrupt: its private key cannot be read")
 			}
 			return key, nil
 		}

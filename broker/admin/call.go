@@ -79,7 +79,7 @@ func (c *call) arrives(bytes int) bool {
 	return true
 }
 
-var errLate = status.Errorf(codes.DeadlineExceeded, "the request has not arrived whole, and has stalled for %s", calls.Deadline)
+var errLate = status.Errorf(codes.DeadlineExceeded, "the request is incomplete, and has stalled for %s", calls.Deadline)
 
 // leastArrival is how many bytes of a request must arrive in that time. Several calls may share a narrow link.
 const leastArrival = 8 << 10

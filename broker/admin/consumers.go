@@ -281,9 +281,9 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}
 	if found = usable(s.rightsOf(calls.Caller(ctx)), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
-		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the right read on all that the consumer reads"}
+		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
 		if why == toChange {
-			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the right publish on all that it writes"
+			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the permission publish on all that it writes"
 		}
 		denied.Advice += ", which an administrator can give with `tidewire acl allow`"
 		return nil, nil, nil, denied

@@ -91,7 +91,7 @@ func eraseAll(ctx context.Context, all Erasures, e Erase, partitions int) ([]Era
 	case len(begun) >= partitions: // a node that does not answer leads none of them
 		return begun, nil
 	case err == nil:
-		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has no leader at present"}
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has no leader right now"}
 	}
 	if e.Check {
 		return nil, fmt.Errorf("nothing was erased: %w", err)

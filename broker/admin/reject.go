@@ -45,7 +45,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	}
 	record := changed[0].Rejected
 	if record == nil {
-		return nil, badField("offset", "the queue has no unfinished record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
+		return nil, badField("offset", "the queue has no unacked record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
 	}
 	return &adminv1.RejectRecordResponse{Stream: at.Stream.Name, Partition: at.Partition, Subject: record.Subject, Deliveries: record.Deliveries,
 		DeadLetter: changed[0].Config.DeadLetter}, nil

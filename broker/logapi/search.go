@@ -199,7 +199,7 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 		p := partitions[number]
 		if p.Leader == 0 { // its offsets are not known, so it would seem to be empty
 			return nil, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-				Message: fmt.Sprintf("partition %d of stream %s has no leader at present: choose another partition, or try again later", number, q.Stream)}
+				Message: fmt.Sprintf("partition %d of stream %s has no leader right now: choose another partition, or try again later", number, q.Stream)}
 		}
 		sc := &scan{Search: q, client: c, until: until, number: number, start: p.LogStart, end: p.HighWatermark}
 		if at, given := q.At[number]; given && q.Backward {

@@ -33,7 +33,7 @@ const (
 
 var (
 	errNoPart = errors.New("no part has these records")
-	errPaused = errors.New("the store has failed a short time ago")
+	errPaused = errors.New("the backup repository has failed a short time ago")
 )
 
 // Store is the backup store of a node. It is safe for concurrent use.
@@ -70,7 +70,7 @@ func (s *Store) fail(why error) {
 	defer s.mu.Unlock()
 	if !s.pausedLocked() {
 		s.failed = time.Now()
-		s.log.Warn("new replicas copy from the leader, because the node cannot read the backup store", zap.Stringer("store", s.objects), zap.Error(why))
+		s.log.Warn("new replicas copy from the leader, because the node cannot read the backup repository", zap.Stringer("store", s.objects), zap.Error(why))
 	}
 }
 
@@ -80,7 +80,7 @@ func step[T any](ctx context.Context, s *Store, read func(context.Context) (T, e
 	if s.paused() {
 		return value, errPaused
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the store has not answered for %s", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the backup repository has not answered for %s", patience))
 	defer cancel()
 	type result struct {
 		value T
@@ -186,7 +186,7 @@ func (p *partition) skipGap(at storage.Offset) storage.Offset {
 	}
 	switch {
 	case len(p.parts) == 0:
-		p.inform("the store has no backup of this partition", zap.Stringer("store", p.store.objects), zap.String("prefix", p.prefix))
+		p.inform("the backup repository has no backup of this partition", zap.Stringer("store", p.store.objects), zap.String("prefix", p.prefix))
 	case next == raft.SeedEnd:
 		p.inform("the backup ends", zap.Uint64("offset", uint64(at)))
 	case !earlier: // retention deletes whole segments, so the leader may have records below the start of the backup

@@ -222,7 +222,7 @@ func (c *Cache) get(ctx context.Context, key blockKey) ([]byte, error) {
 	case r := <-done:
 		return r.data, r.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the store has not answered for %s: %w", key.object, ctx.Err())
+		return nil, fmt.Errorf("the object storage has not answered for %s: %w", key.object, ctx.Err())
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrNoStore means that this node does not know the object store with the records.
-var ErrNoStore = errors.New("the records are in an object store, and this node has no setting tiering.store: set it as on the other nodes")
+var ErrNoStore = errors.New("the records are in object storage, and this node has no setting tiering.store: set it as on the other nodes")
 
 // DamageError means that an object does not have the bytes that were stored.
 type DamageError struct {
@@ -22,7 +22,7 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("offsets %d to %d are damaged in the object %s: restore an earlier version of that object (%v)", e.Chunk.First, e.Chunk.End-1, e.Object, e.Cause)
+	return fmt.Sprintf("offsets %d to %d are corrupt in the object %s: restore an earlier version of that object (%v)", e.Chunk.First, e.Chunk.End-1, e.Object, e.Cause)
 }
 
 func (e *DamageError) Unwrap() error { return e.Cause }

@@ -95,14 +95,14 @@ func Store(ctx context.Context, store objects.Store, name string, data []byte) (
 	for rest := data; ; {
 		n, err := r.Read(part)
 		if n > len(rest) || !bytes.Equal(part[:n], rest[:n]) {
-			return fmt.Errorf("%w: the store returns other bytes for %s than it took", archive.ErrCorrupt, name)
+			return fmt.Errorf("%w: the object storage returns other bytes for %s than it took", archive.ErrCorrupt, name)
 		}
 		rest = rest[n:]
 		switch {
 		case err == io.EOF && len(rest) == 0:
 			return nil
 		case err == io.EOF:
-			return fmt.Errorf("%w: the store returns %d bytes less for %s than it took", archive.ErrCorrupt, len(rest), name)
+			return fmt.Errorf("%w: the object storage returns %d bytes less for %s than it took", archive.ErrCorrupt, len(rest), name)
 		case err != nil:
 			return err
 		}

@@ -62,12 +62,12 @@ func TestRuleArguments(t *testing.T) {
 	secret := "tw_GRZ5W2QK_" + strings.Repeat("A", 26) + "_" + strings.Repeat("A", 52)
 	for _, x := range []struct{ args, says string }{
 		{"acl allow billing read", "the usage is tidewire acl allow WHO PERMISSIONS SUBJECT"},
-		{"acl allow billing subscribe orders", `"subscribe" is not a right: give publish, read, create or admin`},
-		{"acl allow billing read, orders", `"" is not a right`},
+		{"acl allow billing subscribe orders", `"subscribe" is not a permission: give publish, read, create or admin`},
+		{"acl allow billing read, orders", `"" is not a permission`},
 		{"acl allow billing read orders..eu", "empty token"},
 		{"acl allow b* read orders", "* stands for every client only if it is alone"},
 		{"acl deny a,b read orders", "cannot be a name"},
-		{"acl member * ops", "give the rights to * instead"},
+		{"acl member * ops", "give the permissions to * instead"},
 		{"acl member ops ops", "cannot be a member of itself"},
 		{"acl test billing read,publish orders", "one permission at a time"},
 		{"acl rm orders", `"orders" is not the number of an ACL`},

@@ -167,7 +167,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 	}
 	n = clitest.StartNode(t, dir, true) // and a node serves what is around it, and says so
 	c = newCLI(t, n)
-	note := "damaged on disk and not served, the rest is: d/0: offsets 2 to 2"
+	note := "corrupt on disk and not served, though all other records are: d/0: offsets 2 to 2"
 	if out := c.ok("health"); !strings.Contains(out, " is ready\n") || !strings.Contains(out, note) {
 		t.Errorf("health says %q", out)
 	}

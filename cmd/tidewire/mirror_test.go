@@ -64,8 +64,8 @@ func TestMirrorStopsAtAnotherStream(t *testing.T) {
 	to.ok("mirror", "events", "--from", address, "--once")
 	from.ok("stream", "rm", "events", "--yes")
 	from.ok("pub", "events", "anew")
-	to.fails(1, []string{"mirror", "events", "--from", address}, "made anew")
-	to.fails(1, []string{"mirror", "promote", "events", "--from", address, "--yes"}, "made anew")
+	to.fails(1, []string{"mirror", "events", "--from", address}, "recreated")
+	to.fails(1, []string{"mirror", "promote", "events", "--from", address, "--yes"}, "recreated")
 	clitest.StopNode(t, source)
 	if out := to.ok("mirror", "promote", "events", "--from", address, "--yes", "--timeout", "1s"); !strings.Contains(out, "it is not known how many") {
 		t.Error(out)

@@ -245,7 +245,7 @@ func TestSubOfDeletedStream(t *testing.T) {
 			continue
 		}
 		waitFor(t, "the note", func() bool {
-			return strings.Contains(stderr.String(), "was deleted; the subscription goes on with the other streams that its filter meets\n")
+			return strings.Contains(stderr.String(), "was deleted; the subscription continues with the other streams that its filter matches\n")
 		})
 		c.ok("stream", "create", "h", "--subject", "gone.b")
 		c.ok("pub", "gone.b", "two")

@@ -39,7 +39,7 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 // already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	if c.Hidden {
-		return fmt.Errorf("%w: if it reads this topic, you need the right Describe on that group at the source", errNotCopied)
+		return fmt.Errorf("%w: if it reads this topic, you need the Describe permission on that group at the source", errNotCopied)
 	}
 	has, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
@@ -129,7 +129,7 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.Name+"."+given.Durable,
 		map[string]any{"stream_name": m.Name, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}, new(struct{}))
 	if e, ok := errors.AsType[*apiError](err); ok && e.Status != http.StatusServiceUnavailable {
-		return fmt.Errorf("%w with its present settings: %v", errNotCopied, err)
+		return fmt.Errorf("%w with its current settings: %v", errNotCopied, err)
 	} else if err != nil {
 		return err
 	}

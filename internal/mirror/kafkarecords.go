@@ -57,7 +57,7 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 			return p.finish(), uint64(r.Offset), nil
 		} else if err != nil {
 			return nil, 0, fmt.Errorf("the record at offset %d of partition %d: %w: %v; the mirror has all records of the partition before it, "+
-				"and goes on if you delete those below offset %d at the source", r.Offset, partition, ErrRefused, err, r.Offset+1)
+				"and continues if you delete those below offset %d at the source", r.Offset, partition, ErrRefused, err, r.Offset+1)
 		}
 	}
 	return p.finish(), min(uint64(next), end), nil

@@ -26,7 +26,7 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits, also those that have used up max_deliver")
 	}
 	if m.target.RemovesFinished == "workqueue" {
-		m.note("workqueue", "the stream is a work queue: records that were finished after its oldest unfinished one stay at the target until you purge them")
+		m.note("workqueue", "the stream is a work queue: records that were acked after its oldest unacked one stay at the target until you purge them")
 	}
 	if m.Source == nil {
 		return errNoSource, nil
@@ -79,7 +79,7 @@ func (m *Mirror) compareConsumers(ctx context.Context) error {
 	}
 	for _, c := range theirs {
 		if c.Above > 0 {
-			m.note("above "+c.Name, "consumer %s gets up to %s that it has finished or skipped at the source", c.Name, prose.Plural(c.Above, "record"))
+			m.note("above "+c.Name, "consumer %s gets up to %s that it has acked or skipped at the source", c.Name, prose.Plural(c.Above, "record"))
 		}
 	}
 	ours, err := m.Target.consumerNames(ctx, m.Name)

@@ -283,7 +283,7 @@ func (m *Mirror) admit(ctx context.Context, subject string) error {
 	if first, _, more := strings.Cut(subject, "."); more {
 		filter = first + ".>"
 	}
-	m.note("former "+filter, "the source has records of %s, which the copy does not capture: rights to the whole stream must cover %s", prose.Printable(subject), prose.Printable(filter))
+	m.note("former "+filter, "the source has records of %s, which the copy does not capture: permissions on the entire stream must cover %s", prose.Printable(subject), prose.Printable(filter))
 	return m.change(ctx, &adminv1.Stream{FormerSubjects: []string{filter}}, "former_subjects")
 }
 

@@ -79,7 +79,7 @@ type Cluster struct {
 
 // Errors that end a mirror.
 var (
-	ErrAnew     = errors.New("the stream was made anew at the source")
+	ErrAnew     = errors.New("the stream was recreated at the source")
 	ErrDiverged = errors.New("the source has lost records that the mirror has")
 	ErrNoMirror = errors.New("the target has a stream of that name, which is no mirror")
 	ErrRefused  = errors.New("the target cannot have it")

@@ -173,7 +173,7 @@ func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []str
 			return nil, errors.New("a partition does not tell its consumers: it has no leader")
 		}
 		if page.Withheld {
-			return nil, errors.New("a consumer of the stream reads more than you may: it needs the right read on all of its filter")
+			return nil, errors.New("a consumer of the stream reads more than you may: it needs the permission read on all of its filter")
 		}
 		for _, one := range page.Consumers {
 			names = append(names, one.Name)

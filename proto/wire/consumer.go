@@ -66,7 +66,7 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 	case n > MaxBackoff:
 		d.fail("backoff has %d delays, limit %d", n, MaxBackoff)
 	case c.Kind == KindPositions && (c.AckWait != 0 || c.MaxDeliveries != 0 || n != 0 || c.DeadLetter != ""):
-		d.fail("settings of a queue for a consumer with positions")
+		d.fail("queue settings for a consumer group")
 	}
 	return c
 }

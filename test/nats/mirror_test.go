@@ -174,7 +174,7 @@ func TestClusterMirrorGuide(t *testing.T) {
 				t.Errorf("%s\ndoes not print %q:\n%s", block[1], want, said)
 			}
 		}
-		if strings.Contains(block[1], "promote") && !strings.Contains(said, "consumer ORDERS.billing gets up to 1 record that it has finished") {
+		if strings.Contains(block[1], "promote") && !strings.Contains(said, "consumer ORDERS.billing gets up to 1 record that it has acked") {
 			t.Errorf("promote is silent about the ack above the floor:\n%s", said)
 		}
 	}
@@ -235,7 +235,7 @@ func TestClusterMirrorSurvives(t *testing.T) {
 	must(t, m.from.DeleteStream(ctx, "LOG"))
 	_, err = m.from.CreateStream(ctx, config)
 	must(t, err)
-	m.ends(c, 1, "made anew")
+	m.ends(c, 1, "recreated")
 	m.old.nodes[0].kill()
 	m.ends(m.start("tidewire mirror promote LOG --from nats://old:4222 --yes --to "+m.new.nodes[1].own), 0, "it is not known how many records are missing")
 }

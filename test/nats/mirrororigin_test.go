@@ -113,8 +113,8 @@ func TestClusterMirrorOrigin(t *testing.T) {
 		m.ends(m.start("tidewire mirror --once "+sides), 0, "")
 		do(x.after)
 		relay.on.Store(true)
-		m.ends(m.start("tidewire mirror --once "+sides), x.code, []string{"", "made anew"}[x.code])
-		m.ends(m.start("tidewire mirror promote --yes "+sides), x.code, []string{"no record is missing", "made anew"}[x.code])
+		m.ends(m.start("tidewire mirror --once "+sides), x.code, []string{"", "recreated"}[x.code])
+		m.ends(m.start("tidewire mirror promote --yes "+sides), x.code, []string{"no record is missing", "recreated"}[x.code])
 		target, err := m.to.Stream(ctx, x.name)
 		must(t, err)
 		if got := target.CachedInfo().State.LastSeq; got != x.has {
@@ -144,7 +144,7 @@ func TestClusterMirrorOriginIsStored(t *testing.T) {
 		for _, command := range []string{"--once ", "promote --yes "} {
 			must(t, source.Purge(ctx))
 			m.publish(name, 30)
-			m.ends(m.start("tidewire mirror "+command+sides), code, []string{"", "made anew"}[code])
+			m.ends(m.start("tidewire mirror "+command+sides), code, []string{"", "recreated"}[code])
 		}
 	}
 	m.reaches("SAME", 80)
@@ -169,7 +169,7 @@ func TestClusterMirrorOriginWhileRunning(t *testing.T) {
 	_, err = m.from.CreateStream(ctx, config)
 	must(t, err)
 	m.publish("JOBS", 30)
-	m.ends(c, 1, "made anew")
+	m.ends(c, 1, "recreated")
 }
 
 // If first_seq is only a lower bound until the first read, the mirror copies all messages and reports those it missed.

@@ -63,7 +63,7 @@ func (gd *Guard) AccessChanged() {
 	a := &Rules{Access: now}
 	var err error
 	if a.policy, err = auth.NewPolicy(now.Version, now.Rules); err != nil {
-		gd.Log.Error("the rules in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
+		gd.Log.Error("the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
 	if old := gd.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
@@ -71,7 +71,7 @@ func (gd *Guard) AccessChanged() {
 		for i := range who {
 			who[i] = creds.HideTokens(who[i]) // a stored rule may have one as a name
 		}
-		gd.Log.Info("rules are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
+		gd.Log.Info("ACLs are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
 	}
 	gd.access.Store(a)
 	if gd.ByRules() { // after the rules: the engine finds the streams of a quota by them when its terms are new
@@ -171,7 +171,7 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		if slices.ContainsFunc(subjects, func(subject string) bool { return a.ask(anyRight, subject) }) {
 			return nil
 		}
-		return denied(id, action, resource, "a right to one of its subjects")
+		return denied(id, action, resource, "a permission to one of its subjects")
 	default: // settings, profiles, rules and tokens concern the whole cluster
 		subjects = nil
 	}
@@ -189,13 +189,13 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		switch {
 		case d.Rule != nil: // no rule that allows it would help
 			return &auth.DeniedError{Identity: id.String(), Action: action, Resource: resource,
-				Advice: fmt.Sprintf("rule %d denies it; an administrator can remove the rule with `tidewire acl rm %[1]d`", d.Rule.ID)}
+				Advice: fmt.Sprintf("ACL %d denies it; an administrator can remove the ACL with `tidewire acl rm %[1]d`", d.Rule.ID)}
 		case action == auth.Publish || action == auth.Read:
-			return denied(id, action, resource, fmt.Sprintf("the right %s", need))
+			return denied(id, action, resource, fmt.Sprintf("the permission %s", need))
 		case named || resource == "":
-			return denied(id, action, resource, fmt.Sprintf("the right %s on %s", need, auth.SubjectFor(subject, subjects)))
+			return denied(id, action, resource, fmt.Sprintf("the permission %s on %s", need, auth.SubjectFor(subject, subjects)))
 		}
-		return denied(id, action, resource, fmt.Sprintf("the right %s on all its subjects", need))
+		return denied(id, action, resource, fmt.Sprintf("the permission %s on all its subjects", need))
 	}
 	return nil
 }

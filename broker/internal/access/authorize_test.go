@@ -46,7 +46,7 @@ func TestRefusalNamesOneRuleForAStream(t *testing.T) {
 	known := new(Answers)
 	known.renew(&Rules{policy: policy}, "ann")
 	err := known.decide(&auth.Identity{Name: "ann"}, auth.CreateStream, "orders", NewSubjects("orders", nil))
-	if err == nil || !strings.Contains(err.Error(), "the right create on orders.**,") {
+	if err == nil || !strings.Contains(err.Error(), "the permission create on orders.**,") {
 		t.Error(err)
 	}
 }

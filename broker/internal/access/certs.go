@@ -39,7 +39,7 @@ func (gd *Guard) OpenCerts() (err error) {
 		return env.CertsError(err)
 	}
 	for _, file := range gd.Certs.Exposed() {
-		gd.Log.Warn("every user of this machine can read a secret file: take that right from others with chmod", zap.String("file", file))
+		gd.Log.Warn("every user of this machine can read a secret file: take that permission from others with chmod", zap.String("file", file))
 	}
 	gd.TLS = gd.Certs.ServerConfig(serverProtocols...)
 	if gd.Secret == "" {
@@ -79,7 +79,7 @@ func (gd *Guard) RefreshCerts() {
 	switch {
 	case err != nil && err.Error() != gd.refreshError:
 		gd.refreshError = err.Error()
-		gd.Log.Error("the new certificates cannot be used: the node goes on with the old ones", zap.Error(err))
+		gd.Log.Error("the new certificates cannot be used: the node continues with the old ones", zap.Error(err))
 	case err != nil:
 	case changed:
 		gd.refreshError = ""

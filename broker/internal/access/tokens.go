@@ -118,7 +118,7 @@ func (gd *Guard) bearer(ctx context.Context, id *auth.Identity, header string) e
 
 // ErrUnchecked is the answer to a token that this node does not know, while it cannot ask whether the other nodes do.
 var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "this node cannot check the token at present, as most other nodes do not answer: connect to another node, or again in a moment"}
+	Message: "this node cannot check the token right now, as most other nodes do not answer: connect to another node, or again in a moment"}
 
 // Valid returns an error if the client's token or certificate was revoked or has expired. It asks the catalog, as
 // Identify does: Rules follows a moment later, and may lack a new token. It returns nil while there are no Rules.

@@ -123,7 +123,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	case has != nil && has.Kind != q.Config.Kind:
 		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
 	case other != nil:
-		err = taken("program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
+		err = taken("client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
 	case p.exists && p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
 		err = taken("NATS clients have made consumer %q, and joining would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
 	case p.config.DeadLetter != dead && who.ByRules && !env.CoversFilters(has.Filters, q.Config.Filters):

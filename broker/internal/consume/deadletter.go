@@ -144,7 +144,7 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 // can become dead letters again.
 func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
-		a.consumers.Log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", c.Name),
+		a.consumers.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}

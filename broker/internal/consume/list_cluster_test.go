@@ -30,7 +30,7 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 		hold := new(sync.Mutex)
 		holds = append(holds, hold)
 		c.Logger = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
-			if strings.HasPrefix(e.Message, "rules are in force") {
+			if strings.HasPrefix(e.Message, "ACLs are in force") {
 				hold.Lock()
 				defer hold.Unlock()
 			}

@@ -21,7 +21,7 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	if count == 0 {
 		return
 	}
-	a.consumers.Log.Warn("retention has deleted records that a consumer had not finished", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
+	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
 	if a.consumers.AllRead(cluster.FormatLosses) == nil {
 		a.commands.Lost(c.ID, r, count)
@@ -107,7 +107,7 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	if g.told = m; !m.Notices {
 		g.notedLocked(m, lost.End)
 	}
-	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had finished them", a.part.Stream().Name, a.part.Number,
+	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them", a.part.Stream().Name, a.part.Number,
 		lost.Start, lost.End-1, g.consumer.Name)
 	if !env.CoversAll(a.part.Stream(), g.filters) {
 		message += " (some may not match its filter)"

@@ -95,7 +95,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 		other := g.members[i]
 		g.leaveLocked(other, true)
 		other.gone = true
-		other.Client.Evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another program has joined consumer %q as %q", c.Name, m.Name)})
+		other.Client.Evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name)})
 	}
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
@@ -184,7 +184,7 @@ func (a *Partition) otherFilterLocked(q *wire.Consume) *Member {
 	return g.members[i]
 }
 
-var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "one with positions", wire.KindQueue: "a queue"}
+var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "a consumer group", wire.KindQueue: "a queue"}
 
 // Consumable returns the partition of a CONSUME, if the consumer makes sense there.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {

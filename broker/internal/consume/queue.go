@@ -359,7 +359,7 @@ func (g *group) passLocked(gap replica.ReadError) {
 		return
 	}
 	g.listenerLocked().Client.Warn(gap.Told)
-	a.consumers.Log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+	a.consumers.Log.Error("a queue skips corrupt records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Error(&gap))
 	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &a.commands)
 }

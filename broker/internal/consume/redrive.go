@@ -307,7 +307,7 @@ func (n *redriveNote) begin(r *admin.Redrive) error {
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
 			"the redrive needs the name %s for a queue of %s, but a consumer with another filter has it: remove that with `tidewire consumer rm %[1]s`", n.name, r.DeadLetter)}
 	case used:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: "programs read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
 	case c == nil && !n.check:

@@ -106,7 +106,7 @@ func TestRedriveTellsOfLostLetters(t *testing.T) {
 
 	harm(dead, "job 2")
 	ask := admin.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
-	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err == nil || !strings.Contains(err.Error(), "offsets 1 to 1 are damaged") {
+	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err == nil || !strings.Contains(err.Error(), "offsets 1 to 1 are corrupt") {
 		t.Errorf("the first redrive: %+v, %v", got, err)
 	}
 	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err != nil {

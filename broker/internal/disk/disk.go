@@ -81,7 +81,7 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		if !dk.Data.Exists("catalog") {
 			return // the first start ended between the two copies
 		}
-		dk.Log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
+		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
 	if dk.Stable, err = raft.OpenStableWith(dk.Data.Path("stable.db"), mended); err != nil {

@@ -95,13 +95,13 @@ func reportRecovery(log *zap.Logger, r storage.Report) {
 	if r.CutBytes > 0 {
 		say, why := log.Info, "no later write proves that these bytes were synced, so their records were never acknowledged"
 		if r.CutNonZero {
-			say, why = log.Warn, "the last write was not synced when the node ended, or it is damaged"
+			say, why = log.Warn, "the last write was not synced when the node ended, or it is corrupt"
 		}
 		say("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)), zap.Uint64("index", uint64(r.CutIndex)),
 			zap.String("file", r.CutPath), zap.Int64("position", r.CutPosition), zap.String("why", why))
 	}
 	for _, d := range r.Damaged {
-		log.Error("records are damaged on disk and are not served; all others are", zap.Error(d),
+		log.Error("records are corrupt on disk and are not served; all others are", zap.Error(d),
 			zap.Uint64("from_offset", uint64(d.Start)), zap.Uint64("to_offset", uint64(d.End)))
 	}
 	if r.ScannedBytes > 0 {

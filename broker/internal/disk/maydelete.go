@@ -27,7 +27,7 @@ func (dk *Disk) MayDelete() bool {
 	if dk.Data.Exists(olderMark) {
 		return false
 	}
-	dk.Log.Info("an operator has confirmed the streams: retention and purges go on", zap.String("removed", olderMark))
+	dk.Log.Info("an operator has confirmed the streams: retention and purges resume", zap.String("removed", olderMark))
 	dk.CatalogOld.Store(false)
 	return true
 }

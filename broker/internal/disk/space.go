@@ -177,9 +177,9 @@ type DiskState struct {
 // Why says why publishes are refused, and when they go on.
 func (d DiskState) Why() string {
 	if d.Free >= d.Resume { // in a burst, publishes are refused before a look has confirmed that the disk is full
-		return fmt.Sprintf("the disk may be almost full: %d bytes were free before the last publishes, and %d are kept so; they go on once it was looked at again", d.Free, d.Floor)
+		return fmt.Sprintf("the disk may be almost full: %d bytes were free before the last publishes, and %d are kept free; publishes resume after the next check", d.Free, d.Floor)
 	}
-	return fmt.Sprintf("the disk is almost full: %d bytes are free; publishes go on when %d are (%d are kept free)", d.Free, d.Resume, d.Floor)
+	return fmt.Sprintf("the disk is almost full: %d bytes are free; publishes resume when %d are (%d are kept free)", d.Free, d.Resume, d.Floor)
 }
 
 // State is the state of the disk at the last look, for metrics and readiness.
@@ -282,7 +282,7 @@ func (dk *Disk) lookAtDisk() error {
 	s.Stays.Store(full && time.Since(s.since) >= stayTime)
 	switch {
 	case full && !told:
-		dk.Log.Error("the disk is almost full: publishes are refused, reads and deletes go on. Free space, or delete or shorten streams",
+		dk.Log.Error("the disk is almost full: publishes are refused, reads and deletes continue. Free space, or delete or shorten streams",
 			zap.Stringer("id", explain.DiskAlmostFull), zap.Int64("free", free), zap.Int64("kept", floor), zap.Int64("resume", s.resume.Load()), zap.Int64("total", total))
 	case !full && told:
 		dk.Log.Info("there is space again: publishes are taken", zap.Int64("free", free), zap.Int64("kept", floor))

@@ -132,7 +132,7 @@ func (c *Caller) mayChangeKeys(st *cluster.Stream) error {
 	err := c.May(auth.Publish, "", st.Name)
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Advice != "" {
 		explained := *denied
-		explained.Advice = "a record with a key changes the key-value store of that name, so " + denied.Advice
+		explained.Advice = "a record with a key changes the KV bucket of that name, so " + denied.Advice
 		return &explained
 	}
 	return err
@@ -229,7 +229,7 @@ func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) erro
 		}
 		if matches += filters; matches > MostMatches && !w.patient {
 			return &wire.Error{Code: wire.CodeLimit, Value: uint64(MostMatches / filters),
-				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the access rules: send smaller batches", MostMatches/filters, filters)}
+				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the ACLs: send smaller batches", MostMatches/filters, filters)}
 		}
 		if err := g.allow(st, rec.Subject); err != nil {
 			return &RecordError{Index: int(rec.OffsetDelta), Err: err}

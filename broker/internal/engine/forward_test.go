@@ -39,7 +39,7 @@ func TestWorkerLosesItsDeadLetters(t *testing.T) {
 			}
 			CreateOn(t, n, cluster.StreamSpec{Name: "dead", KeepLatest: 1})
 		}
-		if e := p.RecvError(wire.CodeDenied); strings.Contains(e.Message, "key-value store") != strings.Contains(what, "store") {
+		if e := p.RecvError(wire.CodeDenied); strings.Contains(e.Message, "KV bucket") != strings.Contains(what, "store") {
 			t.Errorf("%s: %v", what, &e)
 		}
 	}

@@ -63,7 +63,7 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	}
 	if epoch, _, known := part.Raft.NextSequence(o.Producer); known && o.Epoch < epoch {
 		return nil, &wire.Error{Code: wire.CodeProducerFenced,
-			Message: fmt.Sprintf("producer %d has epoch %d here: another program has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
+			Message: fmt.Sprintf("producer %d has epoch %d here: another client has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
 	}
 	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: c.id.Name}, nil
 }

@@ -359,7 +359,7 @@ func (c Config) Validate() error {
 		bad("ConsoleMode", "console mode %q is not %s, %s or %s", m, ConsoleOff, ConsoleRead, ConsoleWrite)
 	}
 	if strings.ContainsAny(c.ConsoleHosts, ":/*") {
-		bad("ConsoleHosts", "console hosts %q: give whole host names without a port, such as broker.example.org", c.ConsoleHosts)
+		bad("ConsoleHosts", "console hosts %q: give complete host names without a port, such as broker.example.org", c.ConsoleHosts)
 	}
 	if _, err := httprules.Origins(c.HTTPOrigins); err != nil {
 		bad("HTTPOrigins", "%v", err)

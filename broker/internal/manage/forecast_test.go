@@ -255,7 +255,7 @@ func TestClusterForecast(t *testing.T) {
 	StopNode(t, nodes[1])
 	nodes = nodes[:1]
 	await("a node that is down", func(got *adminv1.GetClusterForecastResponse) bool {
-		return got.Nodes[1].Unknown && got.Nodes[1].Forecast.Stored.Reason == "the node is down, or node 1, which was asked, is cut off" && !got.Nodes[0].Unknown
+		return got.Nodes[1].Unknown && got.Nodes[1].Forecast.Stored.Reason == "the node is down, or node 1, which was asked, is partitioned" && !got.Nodes[0].Unknown
 	})
 }
 

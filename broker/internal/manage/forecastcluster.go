@@ -52,7 +52,7 @@ func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n outlook.Node) bool { return !n.Down })
 	if 2*len(down) >= len(c.Nodes) {
 		for _, n := range down {
-			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is cut off", mg.Identity.Node)
+			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is partitioned", mg.Identity.Node)
 		}
 	}
 	for _, st := range state.Living() {

@@ -42,7 +42,7 @@ func (mg *Manager) openly(details string) string {
 
 func (mg *Manager) noteTiering() string {
 	if why := mg.replicas.Tiering.WhyUnmoved(); why != "" {
-		return "old records stay on the disks, because they cannot be moved to the object store: " + mg.openly(why)
+		return "old records stay on the disks, because they cannot be moved to object storage: " + mg.openly(why)
 	}
 	return ""
 }
@@ -149,5 +149,5 @@ func (mg *Manager) NoteDamage() string {
 	if more > 0 {
 		notes = append(notes, fmt.Sprintf("%d more", more))
 	}
-	return "damaged on disk and not served, the rest is: " + mg.openly(strings.Join(notes, "; "))
+	return "corrupt on disk and not served, though all other records are: " + mg.openly(strings.Join(notes, "; "))
 }

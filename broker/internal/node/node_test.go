@@ -55,9 +55,9 @@ func TestDataDirRefused(t *testing.T) {
 		"foreign":      {"thesis.tex", "x", "it is not a node's"},
 		"lost":         {"stable.db", "x", "put the file back"},
 		"newer":        {"node.json", `{"format":9,"cluster":"00112233445566778899aabbccddeeff","node":1,"incarnation":1}`, "format 9"},
-		"damaged":      {"node.json", `{"format":`, "damaged"},
-		"short id":     {"node.json", `{"format":1,"cluster":"0011","node":1,"incarnation":1}`, "damaged"},
-		"without node": {"node.json", `{"format":1,"cluster":"00112233445566778899aabbccddeeff","incarnation":1}`, "damaged"},
+		"damaged":      {"node.json", `{"format":`, "corrupt"},
+		"short id":     {"node.json", `{"format":1,"cluster":"0011","node":1,"incarnation":1}`, "corrupt"},
+		"without node": {"node.json", `{"format":1,"cluster":"00112233445566778899aabbccddeeff","incarnation":1}`, "corrupt"},
 	} {
 		dir := t.TempDir()
 		write(dir, tc.file, tc.content)

@@ -57,7 +57,7 @@ type RecoveredPartition struct {
 // Recover lets a cluster go on from the data directory of one stopped node; see broker.Recover.
 func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) error {
 	if _, err := os.Stat(filepath.Join(dir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
-		return &env.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the node that is left"}
+		return &env.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the surviving node"}
 	}
 	d, id, err := disk.OpenDataDir(sys.OS{}, dir, nil)
 	if err != nil {

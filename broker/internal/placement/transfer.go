@@ -48,7 +48,7 @@ func (pl *Placer) Transfer(ctx context.Context, r admin.TransferRequest) (moved 
 		switch {
 		case leader == "":
 			errs = append(errs, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-				Message: what + " has no leader at present: is a majority of its replicas running?"})
+				Message: what + " has no leader right now: is a majority of its replicas running?"})
 			return
 		case r.From != 0 && pl.NodeOf(leader) != r.From, to == leader, len(nodes) < 2:
 			return

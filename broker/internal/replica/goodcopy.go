@@ -87,7 +87,7 @@ func (p *Partition) YieldIfDamaged(err error) {
 		return
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
-	log.Error("this node gives up leading a partition, because a consumer needs records that are damaged here", zap.Error(err))
+	log.Error("this node stops leading a partition, because a consumer needs records that are corrupt here", zap.Error(err))
 	if !rs.Requests.Go(func() {
 		defer p.yielding.Store(false)
 		ctx, cancel := context.WithTimeout(rs.Ctx, TransferTime)

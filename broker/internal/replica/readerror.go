@@ -60,7 +60,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 	object, inObject := errors.AsType[*tier.DamageError](err)
 	if damage != nil || inObject {
 		rs.Metrics.DamagedForReader()
-		rs.Log.Error("a reader met damaged records", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		rs.Log.Error("a reader found corrupt records", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 	}
 	switch {
 	case inObject:
@@ -72,9 +72,9 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		}
 		if good := p.lostUpTo(damage, start, end); good > start || !p.hasCopies() {
 			p.noteLoss(start, good) // before retention can remove the evidence
-			return &ReadError{Lost, start, good, told(wire.CodeDataLoss, good, "offsets %d to %d are damaged on disk and no good copy exists", start, good-1)}
+			return &ReadError{Lost, start, good, told(wire.CodeDataLoss, good, "offsets %d to %d are corrupt on disk and no good copy exists", start, good-1)}
 		}
-		we := told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on this node: read them from another replica", start, end-1)
+		we := told(wire.CodeDataLoss, end, "offsets %d to %d are corrupt on this node: read them from another replica", start, end-1)
 		we.Bits = wire.ErrorRetriable
 		return &ReadError{Damaged, start, end, we}
 	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):

@@ -111,7 +111,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 			state = RepairWaits
 			continue
 		case err != nil:
-			log.Warn("damaged entries could not be fetched from another node; this node will try again", zap.Error(err))
+			log.Warn("corrupt entries could not be fetched from another node; this node will try again", zap.Error(err))
 			state = RepairWaits
 			continue
 		}
@@ -121,7 +121,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 		for _, r := range done.Filled {
 			progress = true
 			rs.Metrics.Repaired()
-			log.Info("a damaged range was fetched again from another node, and is good now", zap.String("entries", fmt.Sprintf("[%d, %d)", r.FirstIndex, r.EndIndex)),
+			log.Info("a corrupt range was fetched again from another node, and is good now", zap.String("entries", fmt.Sprintf("[%d, %d)", r.FirstIndex, r.EndIndex)),
 				zap.String("offsets", fmt.Sprintf("[%d, %d)", r.Start, r.End)))
 		}
 		switch {
@@ -136,7 +136,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 		defer p.Damage.retrySoon()
 	}
 	if p.Damage.tried(time.Now(), state) && state == RepairLost {
-		log.Error("no other node has a good copy of damaged records: they are lost", zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
+		log.Error("no other node has a good copy of corrupt records: they are lost", zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
 	}
 	return progress
 }

@@ -63,7 +63,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 			return err == nil && len(damage) == 1 && damage[0].Start == 7 && damage[0].End == 8
 		})
 		Eventually(t, "the health check says what is lost", func() bool {
-			return n.Manager.NoteDamage() == "damaged on disk and not served, the rest is: orders/0: offsets 7 to 7"
+			return n.Manager.NoteDamage() == "corrupt on disk and not served, though all other records are: orders/0: offsets 7 to 7"
 		})
 	}
 	const lost = "Offsets 7 to 7 of stream orders, partition 0, are corrupt on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. " +

@@ -165,7 +165,7 @@ func TestSeeding(t *testing.T) {
 		}},
 		{name: "missing part", why: "no part has these records", least: 35, most: 67, change: func(s *seedScene) { s.must(os.Remove(s.parts[1])) }},
 		{name: "other records", why: "differ from those of the leader", least: 35, most: 67, change: func(s *seedScene) { s.forge(1) }},
-		{name: "store refuses", why: "cannot read the backup store", change: func(s *seedScene) { s.dir = refusing.URL }},
+		{name: "store refuses", why: "cannot read the backup repository", change: func(s *seedScene) { s.dir = refusing.URL }},
 		{name: "records removed since", why: "may have removed some", change: func(s *seedScene) {
 			p := ReplicaOn(s.t, s.leader, s.stream).Raft
 			Eventually(s.t, "the entries are settled", func() bool {

@@ -62,7 +62,7 @@ func (rs *Replicas) answerChunks(_ context.Context, group uint64) ([]tier.Chunk,
 
 // errUnseen is the error for a node that does not find an object.
 func errUnseen(node uint64, why string) error {
-	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the store of tiering.store: %s", node, why)
+	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the object storage of tiering.store: %s", node, why)
 }
 
 // CheckMounted returns an error if the store is a directory without the newest object of any partition of this node.
@@ -102,7 +102,7 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 		case r.Reply != "":
 			return errUnseen(rs.NodeOf(m.Server), r.Reply)
 		case errors.Is(r.Err, raft.ErrRefused):
-			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the store: upgrade that node", rs.NodeOf(m.Server))
+			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the object storage: upgrade that node", rs.NodeOf(m.Server))
 		case m.Voter:
 			if voters++; m.Server == rs.Self || asked && r.Err == nil {
 				seen++
@@ -110,7 +110,7 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 		}
 	}
 	if 2*seen <= voters {
-		return fmt.Errorf("only %d of %d replicas say that they see the store: are the other nodes running?", seen, voters)
+		return fmt.Errorf("only %d of %d replicas say that they see the object storage: are the other nodes running?", seen, voters)
 	}
 	return nil
 }

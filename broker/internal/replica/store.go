@@ -65,7 +65,7 @@ func (t *Tiering) WhyUnread(now time.Time) string {
 func (rs *Replicas) noteFailedRead(why string) {
 	now := time.Now()
 	if last := rs.Tiering.unread.Swap(&failedRead{why, now}); last == nil || now.Sub(last.at) >= failedReadLasts {
-		rs.Log.Warn("readers of old records wait, because the node cannot read the object store", zap.String("error", why))
+		rs.Log.Warn("readers of old records wait, because the node cannot read from object storage", zap.String("error", why))
 	}
 }
 
@@ -96,7 +96,7 @@ func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
 	if !t.Moves() || rs.Tiering.Store != nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object store in their setting tiering.store first", stream)}
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream)}
 }
 
 // tierPrefix begins the names of all objects of a partition. The number of a group is never used again, but that of a stream is if the stream is
@@ -163,12 +163,12 @@ func (p *Partition) Tiered() bool { return p.Stream().Tiering != nil || p.Tier.S
 
 // ErrNoErasure refuses to erase single records of a stream whose records may be in the object store.
 func ErrNoErasure(st *cluster.Stream) error {
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to an object store, where single records cannot be erased: "+
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, where single records cannot be erased: "+
 		"lower its limits to delete the oldest records, or copy what shall stay to another stream and purge this one", st.Name)}
 }
 
 // errNoExpiry refuses records with a time to live for the same reason.
 func errNoExpiry(st *cluster.Stream) error {
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to an object store, so single records cannot expire: "+
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, so single records cannot expire: "+
 		"publish without a time to live, and limit the age of all records with --max-age", st.Name)}
 }

@@ -112,14 +112,14 @@ func (p *Partition) Scrub(segment uint64, pause func(bytes int64) error) error {
 	damage, err := p.Raft.Log().Check(segment, pause)
 	for _, c := range damage {
 		rs.Metrics.DamagedAtCheck()
-		log.Error("records are damaged on disk", zap.Error(c))
+		log.Error("records are corrupt on disk", zap.Error(c))
 		rs.FoundDamage(p, c)
 	}
 	if errors.Is(err, storage.ErrNotFound) {
 		return nil
 	}
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
-		log.Warn("a segment could not be checked for damage", zap.Error(err))
+		log.Warn("a segment could not be checked for corruption", zap.Error(err))
 	}
 	return err
 }

@@ -143,10 +143,10 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster
 	}
 	rules := streamrules.RulesOf(st)
 	if rules.Consumed() && (u.Tiering.Moves() || u.Partitions != nil && *u.Partitions > 1) {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have finished, so it can have neither tiering nor more partitions"}
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have acked, so it can have neither tiered storage nor more partitions"}
 	}
 	if rules.TTL && u.Tiering.Moves() {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiering"}
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiered storage"}
 	}
 	if check || !rules.Stores() || jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return nil

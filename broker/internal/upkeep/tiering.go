@@ -55,13 +55,13 @@ func (jb *Jobs) noteTierProblem(err error) {
 	if err == nil {
 		if before != nil {
 			jb.replicas.Tiering.Problem.Store(nil)
-			jb.Log.Info("old records move to the object store again")
+			jb.Log.Info("old records move to object storage again")
 		}
 		return
 	}
 	text := err.Error()
 	if before == nil || *before != text {
-		jb.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to the object store; the node tries again", zap.Error(err))
+		jb.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to object storage; the node tries again", zap.Error(err))
 	}
 	jb.replicas.Tiering.Problem.Store(&text)
 }
@@ -87,7 +87,7 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *cluster.Stream, up bool)
 		return nil
 	}
 	if p.Erasures.Expire.Load() {
-		return errors.New("it has records with a time to live, which have to stay on the nodes: turn tiering off for this stream, or copy its other records to a new one")
+		return errors.New("it has records with a time to live, which have to stay on the nodes: turn tiered storage off for this stream, or copy its other records to a new one")
 	}
 	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
@@ -108,7 +108,7 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *cluster.Stream, up bool)
 // moveChunk moves records from the log to the store, beginning with the first. See package tier.
 func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
-		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
+		return fmt.Errorf("the object storage has the records below offset %d, and the log begins at %d", s.End, from)
 	}
 	if err := jb.replicas.CheckMounted(jb.Ctx); err != nil {
 		return err

@@ -229,7 +229,7 @@ func TestTieringRefuses(t *testing.T) {
 	if _, err := c.Publish(t.Context(), client.Message{Subject: "orders.new", Value: []byte("x")}); err != nil {
 		t.Error(err)
 	}
-	if _, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "orders.new"}); err == nil || !strings.Contains(err.Error(), "object store") {
+	if _, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "orders.new"}); err == nil || !strings.Contains(err.Error(), "object storage") {
 		t.Errorf("an erasure: %v", err)
 	}
 	other := StartNode(t, t.TempDir())
@@ -324,7 +324,7 @@ func TestTieringStoreNotShared(t *testing.T) {
 	st := TieredStream(t, nodes[0])
 	count := PublishMany(t, LeaderOf(t, nodes, st), 0, 1000)
 	Eventually(t, "the leader says what is wrong", func() bool {
-		return strings.Contains(LeaderOf(t, nodes, st).Replicas.Tiering.WhyUnmoved(), "all nodes share the store")
+		return strings.Contains(LeaderOf(t, nodes, st).Replicas.Tiering.WhyUnmoved(), "all nodes share the object storage")
 	})
 	for _, n := range nodes {
 		if p := TierOf(t, n, st); p.Raft.LocalStart() != 0 || p.Tier.State().Count != 0 {
@@ -357,7 +357,7 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			AwaitMoved(t, []*node.Node{leader}, st)
 
 			back := StartNode(t, away.Config().DataDir, Tiers(own), InCluster(leader))
-			Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.Replicas.Tiering.WhyUnmoved(), "all nodes share the store") })
+			Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.Replicas.Tiering.WhyUnmoved(), "all nodes share the object storage") })
 			if b := back.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Raft.Log().Bounds(); b.Start != 0 {
 				t.Fatalf("the replica has dropped the records below %d, and does not see them in the store", b.Start)
 			}

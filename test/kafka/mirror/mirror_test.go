@@ -31,7 +31,7 @@ func TestRecordsStayTheSame(t *testing.T) {
 	m.same(504)
 
 	m.produce(&kgo.Record{Partition: 1}, &kgo.Record{Partition: 1, Headers: []kgo.RecordHeader{{Key: "Tidewire-Record-Subject", Value: []byte(m.topic + ".eu")}}})
-	m.once("copied 2 records", "rights to the whole stream must cover "+m.topic+".>")
+	m.once("copied 2 records", "permissions on the entire stream must cover "+m.topic+".>")
 	m.sameFirst(506)
 }
 
@@ -222,7 +222,7 @@ func TestAnotherTopic(t *testing.T) {
 	for words, c := range map[string]struct {
 		options []kfake.Opt
 		records int
-	}{"made anew at the source": {nil, 9}, "partition 0 ends at offset 3 there, and at 6 in the mirror": {old, 3}, "partition 0 has another record at offset 0": {old, 9}} {
+	}{"recreated at the source": {nil, 9}, "partition 0 ends at offset 3 there, and at 6 in the mirror": {old, 3}, "partition 0 has another record at offset 0": {old, 9}} {
 		t.Run(words, func(t *testing.T) {
 			m, group := newMoving(t, 1, nil, c.options...), fmt.Sprint("group-", topics.Add(1))
 			m.begin(numbered(0, "first", 5)...)(kgo.TryCommit) // the last offset has no record

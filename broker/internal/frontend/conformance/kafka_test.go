@@ -168,7 +168,7 @@ func (k *kafkaClient) explain(c *cell, code int16) error {
 	case kerr.RequestTimedOut:
 		like = wire.CodeUnknownOutcome
 	case kerr.KafkaStorageError: // a client asks for the leader again
-		if like = wire.CodeDataLoss; strings.Contains(words, "damaged on this node") {
+		if like = wire.CodeDataLoss; strings.Contains(words, "corrupt on this node") {
 			like = wire.CodeNotLeader
 		}
 	}

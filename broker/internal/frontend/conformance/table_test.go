@@ -361,7 +361,7 @@ func (c *cell) harm(others int) {
 
 // goodElsewhere reports whether a node says that another replica has the records. NATS clients get that while the other replica takes over.
 func goodElsewhere(err error) bool {
-	return is(err, wire.CodeDataLoss) && strings.Contains(err.Error(), "damaged on this node")
+	return is(err, wire.CodeDataLoss) && strings.Contains(err.Error(), "corrupt on this node")
 }
 
 func readsGoodCopy(c *cell) {

@@ -42,7 +42,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest,
 			case kmsg.IncrementalAlterConfigOpDelete:
 				changes[given.Name] = nil
 			default:
-				err = refused(kerr.InvalidConfig, "Tidewire does not append to %.100s, or subtract from it. Set its whole value.", given.Name)
+				err = refused(kerr.InvalidConfig, "Tidewire does not append to %.100s, or subtract from it. Set its complete value.", given.Name)
 			}
 		}
 		if err == nil {

@@ -142,7 +142,7 @@ func TestWhoAClientIs(t *testing.T) {
 	_, _ = bare.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(message))), message...))
 	bare.frame()
 	bare.holds("orders", 0, "v")
-	bare.refuses("orders", toOrders, kerr.TopicAuthorizationFailed, "the right publish")
+	bare.refuses("orders", toOrders, kerr.TopicAuthorizationFailed, "the permission publish")
 
 	if err := n.Catalog.SetQuota(t.Context(), auth.Quota{Who: string(nodetest.Reader), Limits: auth.Amounts{auth.Connections: 2}}); err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func (f *finder) surely(find func() error) error {
 	return err
 }
 
-var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "this node reaches no leader, and may be behind: ask another node"}
+var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "this node reaches no leader, and may be stale: ask another node"}
 
 // stream returns the stream of a topic.
 func (f *finder) stream(topic string) (st *cluster.Stream, err error) {

@@ -71,7 +71,7 @@ func (s *session) checkDeadlines(now time.Time) {
 	case silent > s.idleTimeout():
 		s.timeOut(env.ClosedIdle, "nothing came for %s: send PING if there is nothing else to send", s.idleTimeout())
 	case s.frameLate(now, silent, cfg.FrameTimeout):
-		s.timeOut(env.ClosedFrame, "a frame has not arrived whole within %s: send it without pauses", cfg.FrameTimeout)
+		s.timeOut(env.ClosedFrame, "a frame has not arrived completely within %s: send it without pauses", cfg.FrameTimeout)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestFrameTimeout(t *testing.T) {
 	t.Run("half a frame and silence", func(t *testing.T) {
 		p := Connect(t, n)
 		p.Send(whole[:50<<10])
-		if e := p.RecvError(wire.CodeIdle); e.Bits&wire.ErrorEndsConnection == 0 || !strings.Contains(e.Message, "whole") {
+		if e := p.RecvError(wire.CodeIdle); e.Bits&wire.ErrorEndsConnection == 0 || !strings.Contains(e.Message, "completely") {
 			t.Errorf("%v", &e)
 		}
 		p.RecvEnd()

@@ -123,7 +123,7 @@ func (sub *subscription) forget(gone map[*replica.Partition]bool) {
 		sub.detach(key, c)
 		if !told[key.Stream] {
 			told[key.Stream] = true
-			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.Stream().Name, "was deleted; the subscription goes on with the other streams that its filter meets"))
+			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.Stream().Name, "was deleted; the subscription continues with the other streams that its filter matches"))
 		}
 	}
 	sub.tidy()

@@ -21,7 +21,7 @@ func (srv *Server) WatchWrites() {
 			continue
 		}
 		if !hangs {
-			srv.Log.Info("writes go on: clients are served again")
+			srv.Log.Info("writes have resumed: clients are served again")
 			continue
 		}
 		srv.Log.Error("a write to disk hangs: clients are sent to other nodes", zap.Duration("since", srv.replicas.WriteAge()))

@@ -164,7 +164,7 @@ func (s *session) countPartial() {
 			return
 		}
 		s.fatal(&wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(limit),
-			Message: fmt.Sprintf("%d bytes of frames that have not arrived whole wait in this node, limit %d: connect again and send them without pauses", total, limit)})
+			Message: fmt.Sprintf("%d bytes of incomplete frames wait in this node, limit %d: connect again and send them without pauses", total, limit)})
 	}
 }
 

@@ -191,7 +191,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
 		s.finish(corr)
 		return &wire.Error{Code: wire.CodeUnsupported,
-			Message: fmt.Sprintf("filter %q meets %d partitions, and an offset is valid in only one: give a position for each", q.Filter, len(resume))}
+			Message: fmt.Sprintf("filter %q matches %d partitions, and an offset is valid in only one: give an offset for each", q.Filter, len(resume))}
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	for key, at := range resume {

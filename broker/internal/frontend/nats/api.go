@@ -133,7 +133,7 @@ func (c *conn) api(o *protocol.Operation) {
 	switch {
 	case f == nil:
 		q.function = &function{answer: "error"}
-		q.respond(nil, jsapi.Refuse(400, 10003, "Tidewire does not have the function %s of JetStream", name))
+		q.respond(nil, jsapi.Refuse(400, 10003, "Tidewire does not support the JetStream feature %s", name))
 		return
 	case len(args) < f.args || f.args == 0 && len(args) > 0:
 		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))

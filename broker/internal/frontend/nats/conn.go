@@ -105,7 +105,7 @@ func (c *conn) read() {
 		}
 		if size := max(need, c.usual); size > len(buf) {
 			if !c.countUnserved(int64(size)) {
-				c.log.Info("connection closed: too many bytes of unfinished messages wait in this node")
+				c.log.Info("connection closed: too many bytes of incomplete messages wait in this node")
 				return
 			}
 			buf = append(make([]byte, 0, size), buf[:have]...)[:size]
@@ -408,7 +408,7 @@ func (c *conn) look(now time.Time, l *Limits) {
 	case c.out.Stuck(now, 2*l.Slow): // the kernel wakes a writer only when the client has taken 128 KiB
 		c.drop(ClosedUnread, "the client does not read what it gets")
 	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
-		c.drop(ClosedFrame, "a message has not arrived whole")
+		c.drop(ClosedFrame, "a message is incomplete")
 	case silent > l.Idle && now.Sub(c.out.Crept()) > l.Idle: // on a narrow link, the PING waits behind messages
 		c.say("-ERR 'Stale Connection'\r\n")
 		c.drop(ClosedIdle, "the client was silent for too long")

@@ -90,7 +90,7 @@ func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err
 			break
 		}
 	}
-	return false, jsapi.Refuse(503, 10008, "no node that leads stream %s can be reached at present: try again", stream)
+	return false, jsapi.Refuse(503, 10008, "no node that leads stream %s can be reached right now: try again", stream)
 }
 
 // link returns the connection to a node, and makes it if there is none. Only the reading goroutine calls it.

@@ -92,7 +92,7 @@ func (k *consumer) stored(u *ledger.Update, err error) {
 	if errors.Is(err, ErrMoved) { // the next request finds it at its new place
 		k.over = true
 	} else if k.progress.failed = err != nil; err != nil {
-		k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
+		k.log.Warn("a consumer's acks could not be stored", zap.Error(err))
 		k.ledger.Return(u)
 	}
 }

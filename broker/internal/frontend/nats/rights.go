@@ -36,7 +36,7 @@ func (c *conn) mayConsume(k *consumer) error {
 func (k *consumer) shutsOut(p *pull) bool {
 	denied := p.conn.mayConsume(k) != nil
 	if denied {
-		p.end("409 Consumer has new settings, and the client lacks a right to them")
+		p.end("409 Consumer has new settings, and the client lacks the permission for them")
 	}
 	return denied
 }

@@ -102,7 +102,7 @@ func TestNATSReadsTieredRecords(t *testing.T) {
 	}
 	for _, request := range []string{"", `{"filter":"orders.new"}`} {
 		var purge NatsError
-		if c.Ask("$JS.API.STREAM.PURGE.orders", request, &purge); !strings.Contains(purge.Error.Description, "moves old records to an object store") {
+		if c.Ask("$JS.API.STREAM.PURGE.orders", request, &purge); !strings.Contains(purge.Error.Description, "moves old records to object storage") {
 			t.Errorf("purge %s: %+v", request, purge)
 		}
 	}

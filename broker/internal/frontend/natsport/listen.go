@@ -76,7 +76,7 @@ const monitorTime = 2 * time.Second
 func (np *Port) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
 	s := np.server.Load()
 	if s == nil {
-		return nil, errors.New("this node serves no NATS clients at present: it is starting, or nats.listen is not set")
+		return nil, errors.New("this node serves no NATS clients right now: it is starting, or nats.listen is not set")
 	}
 	ctx, cancel := context.WithTimeout(ctx, monitorTime)
 	defer cancel()

@@ -69,7 +69,7 @@ func (c *committer) read(r client.Record) (delivery uint64) {
 // older records after that copy. If the position were stored and the program then failed, it would never get the newer ones again.
 func (c *committer) refuse(p *logv1.Position) {
 	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{Reason: wire.CodeNotHeld.String(),
-		Message: fmt.Sprintf("position %d of %s/%d was not stored, because its record comes again: send the position of the new copy", p.Offset, p.Stream, p.Partition)}})
+		Message: fmt.Sprintf("position %d of %s/%d was not stored, because its record is redelivered: send the position of the new copy", p.Offset, p.Stream, p.Partition)}})
 }
 
 // commit stores positions in the background.

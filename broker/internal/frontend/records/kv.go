@@ -33,7 +33,7 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 	err := s.With(ctx, inside.Requests, action, func(c *client.Client) error {
 		err := f(c.KV(r.GetStream()), string(r.GetKey()))
 		if errors.Is(err, client.ErrKeyChanged) {
-			return &wire.Error{Code: wire.CodeKeyChanged, Message: "the key has changed: read it again, and decide whether the change is still right"}
+			return &wire.Error{Code: wire.CodeKeyChanged, Message: "the key has changed: read it again, and decide whether the change still applies"}
 		}
 		return err
 	})

@@ -59,7 +59,7 @@ func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) erro
 	case !removes && !c.NoAck && c.Duplicates <= LongestWindow:
 		return nil
 	case removes && st != nil && st.Tiering != nil:
-		return Refuse(400, 10052, "a stream with tiering removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", streamrules.WorkQueue, streamrules.Interest)
+		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", streamrules.WorkQueue, streamrules.Interest)
 	}
 	return catalog.AllRead(cluster.FormatRemovals)
 }

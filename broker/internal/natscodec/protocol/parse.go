@@ -55,7 +55,7 @@ const (
 )
 
 // ErrShort means that the operation has not arrived whole.
-var ErrShort = errors.New("nats: the operation has not arrived whole")
+var ErrShort = errors.New("nats: the operation is incomplete")
 
 // Parse reads the first operation of b into o, and returns its length. It ignores empty lines before it.
 //

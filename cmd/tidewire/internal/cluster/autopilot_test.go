@@ -21,7 +21,7 @@ func TestShowAutopilot(t *testing.T) {
 	steps := []*adminv1.AutopilotStep{relief("doing", time.Minute),
 		{Status: "waits", Kind: "node-down", Node: 4, Reason: "Node 4 has been down for 3m0s.", Change: "The autopilot waits until that has lasted 15m0s."}}
 	actions := []*adminv1.AutopilotStep{relief("done", time.Minute), {Status: "done", Kind: "give-up", Node: 5, Time: timestamppb.New(now.Add(-time.Hour)), Moves: moves,
-		Reason: "Node 1 has been down for 15m0s.", Change: "The cluster gives up moving 1 replica there."}}
+		Reason: "Node 1 has been down for 15m0s.", Change: "The cluster stops moving 1 replica there."}}
 	for days := range 6 {
 		actions = append(actions, relief("done", time.Duration(days+1)*24*time.Hour))
 	}
