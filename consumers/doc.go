@@ -28,6 +28,7 @@
 //	  9 mark      | ID | Mark string                  sets the counters of a door
 //	 10 numbered  | ID | Number | Failure             notes a failure, with a door's number of the first delivery
 //	 11 commit    | Name string | Offset | Metadata string     makes a consumer with positions, or sets its floor; it keeps its ID
+//	 12 pause     | Name string | Until, Unix ms      sets the end of its pause; 0: none
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
@@ -43,4 +44,5 @@
 // If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
 // If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
 // If a consumer is Committed or has Metadata, Version is 4, and each consumer goes on with: Committed bool | Metadata string.
+// If a consumer has a pause, Version is 5, and each consumer ends with: Until.
 package consumers

@@ -68,14 +68,14 @@ type Worker struct {
 	demand   int // with onDemand: it gets so many more records
 }
 
-// Ask gives the worker n more records than it has asked for before. With 0, it gets none, and not those either. Until the first Ask, a worker
-// gets all records for which it has room.
+// Ask gives the worker n more records than it has asked for before. With 0, it gets none, and not those either. Until
+// the first Ask, and after one for wire.NoDemandLimit, a worker gets all records for which it has room.
 func (w *Worker) Ask(n int) {
-	if w.onDemand = true; n == 0 {
+	if w.onDemand = n < wire.NoDemandLimit; n == 0 {
 		w.demand = 0
 		return
 	}
-	w.demand = min(w.demand+n, 1<<30)
+	w.demand = min(w.demand+n, wire.NoDemandLimit)
 	w.Ready()
 }
 

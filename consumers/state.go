@@ -19,6 +19,8 @@ const (
 	noteVersion = 3
 	// metadataVersion is the version of a snapshot in which a consumer is Committed.
 	metadataVersion = 4
+	// pauseVersion is the version of a snapshot in which a consumer has PausedUntil.
+	pauseVersion = 5
 
 	opConfigure = 1
 	opDone      = 2
@@ -31,6 +33,7 @@ const (
 	opMark      = 9
 	opNumbered  = 10
 	opCommit    = 11
+	opPause     = 12
 )
 
 // State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
@@ -55,6 +58,8 @@ type Consumer struct {
 
 	Committed bool   // a client has committed an offset since the filters were set
 	Metadata  string // what a client has stored with its last commit; a seek drops it
+
+	PausedUntil int64 // no member gets records before this time, Unix ms
 
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
@@ -247,6 +252,12 @@ func (c *Commands) Commit(name string, offset uint64, metadata string) {
 	c.b = appendString(binary.AppendUvarint(appendString(c.b, name), offset), metadata)
 }
 
+// Pause sets PausedUntil of the consumer with this name.
+func (c *Commands) Pause(name string, until int64) {
+	c.begin(opPause)
+	c.b = binary.AppendUvarint(appendString(c.b, name), uint64(until))
+}
+
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
@@ -287,6 +298,11 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil {
 				s.commit(name, offset, metadata)
 			}
+		case opPause:
+			c, until := s.byName[d.string()], d.number()
+			if d.err == nil && c != nil {
+				c.PausedUntil = int64(until)
+			}
 		case opMark:
 			c, mark := s.byID[d.number()], d.string()
 			if d.err == nil && c != nil {
@@ -311,7 +327,8 @@ func (s *State) Apply(data []byte) error {
 			c, offset := s.byID[d.number()], d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
-				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed})
+				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
+					PausedUntil: c.PausedUntil})
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
@@ -504,6 +521,9 @@ func (s *State) Snapshot() []byte {
 			}
 			b = appendString(b, c.Metadata)
 		}
+		if v >= pauseVersion {
+			b = binary.AppendUvarint(b, uint64(c.PausedUntil))
+		}
 	}
 	return b
 }
@@ -513,10 +533,12 @@ func (s *State) version() byte {
 	v := byte(version)
 	for _, c := range s.byID {
 		switch {
+		case c.PausedUntil != 0:
+			return pauseVersion
 		case c.Committed || c.Metadata != "":
-			return metadataVersion
+			v = metadataVersion
 		case c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }):
-			v = noteVersion
+			v = max(v, noteVersion)
 		case c.Lost > 0:
 			v = max(v, lossVersion)
 		}
@@ -532,8 +554,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > metadataVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, metadataVersion)
+	if v < version || v > pauseVersion {
+		d.fail("a state of version %d, this binary reads up to %d", v, pauseVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -550,6 +572,9 @@ func (s *State) Restore(data []byte) error {
 		}
 		if v >= metadataVersion {
 			c.Committed, c.Metadata = d.bool(), d.string()
+		}
+		if v >= pauseVersion {
+			c.PausedUntil = int64(d.number())
 		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)

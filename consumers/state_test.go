@@ -219,6 +219,11 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, noted.Snapshot())
+	c.Pause("group", wire.PausedUntilResumed)
+	if err := noted.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, noted.Snapshot())
 	c.Seek(2, 9)
 	c.Remove(1)
 	f.Add(c.Entries()[0], s.Snapshot())

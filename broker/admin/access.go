@@ -41,6 +41,10 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":       auth.ChangeConsumer,
 	"/tidewire.admin.v1.ConsumerService/DeleteStreamConsumer": auth.ChangeConsumer,
 	"/tidewire.admin.v1.ConsumerService/RedriveConsumer":      auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerAdminService/CreateConsumer":  auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerAdminService/UpdateConsumer":  auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerAdminService/PauseConsumer":   auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerAdminService/ResumeConsumer":  auth.ChangeConsumer,
 	"/tidewire.admin.v1.QueueService/RejectRecord":            auth.ChangeConsumer,
 	"/tidewire.admin.v1.QueueService/CheckQueue":              auth.Describe,
 

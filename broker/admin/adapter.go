@@ -64,6 +64,14 @@ func (a *adapter) Consumers() (Consumers, error) {
 	return part[Consumers](a.cfg.Consumers, lacks("NO_CONSUMERS", "this node cannot tell about consumers"))
 }
 
+var errNoDeclare = lacks("NO_CONSUMERS", "this node cannot create, update or pause consumers")
+
+func (*adapter) DeclaresConsumers() error { return errNoDeclare }
+
+func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consume, bool) error {
+	return errNoDeclare
+}
+
 func (a *adapter) Eraser() (Erasures, error) {
 	return part[Erasures](a.cfg.Erasures, lacks("NO_ERASURES", "this node cannot erase records"))
 }

@@ -72,6 +72,11 @@ type fullNode interface {
 	ArchivedBytes(*cluster.Stream) []uint64
 	// Restore adds records from a backup to a partition, and returns where the partition ends then.
 	Restore(context.Context, Restore) (end uint64, err error)
+	// DeclareConsumer creates a consumer in the partitions of the streams that lack it, with the caller's permissions. Only
+	// with update may it change an existing one.
+	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, update bool) error
+	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
+	DeclaresConsumers() error
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
 	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
 }
@@ -124,6 +129,7 @@ type Server struct {
 	adminv1.UnsafePartitionServiceServer
 	adminv1.UnsafeConsumerServiceServer
 	adminv1.UnsafeQueueServiceServer
+	adminv1.UnsafeConsumerAdminServiceServer
 	adminv1.UnsafeFindingServiceServer
 	adminv1.UnsafeClientServiceServer
 	adminv1.UnsafeForecastServiceServer
@@ -162,7 +168,7 @@ func NewInside(node fullNode, gate *calls.Gate, services Config) *Server {
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
 		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
 		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
-		adminv1.PartitionService_ServiceDesc} {
+		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)

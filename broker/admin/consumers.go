@@ -101,6 +101,7 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		}
 		if st.PausedUntil != 0 {
 			one.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
+			c.PausedUntil = one.PausedUntil
 		}
 		if st.SinceLost != nil {
 			one.SinceLost = durationpb.New(*st.SinceLost)
@@ -383,8 +384,8 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found []ConsumerState) ([]ConsumerState, error) {
 	partitions := len(found)
 	for _, c := range found {
-		if c.Readers {
-			return nil, &failure{explain.GroupInUse, "GROUP_IN_USE", codes.FailedPrecondition, "", "Kafka clients are members of the group " + c.Name + ", and their next commit would undo the change"}
+		if c.Readers && change.PauseUntil == nil {
+			return nil, errGroupInUse(c.Name)
 		}
 		if !slices.Contains(change.Streams, c.Stream.ID) {
 			change.Streams = append(change.Streams, c.Stream.ID)
@@ -405,6 +406,11 @@ func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found 
 		return nil, err
 	}
 	return nil, fmt.Errorf("%d of %d partitions were changed; repeat the call: %w", len(changed), partitions, err)
+}
+
+func errGroupInUse(name string) error {
+	return &failure{explain.GroupInUse, "GROUP_IN_USE", codes.FailedPrecondition, "",
+		"Kafka clients are members of the group " + name + ", and their next commit would undo the change"}
 }
 
 // allAnswer returns an error if partitions may have the consumer, but do not answer.

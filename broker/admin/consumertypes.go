@@ -8,15 +8,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ConsumerChange says where a consumer goes on, removes it, or rejects one of its records.
+// ConsumerChange moves, pauses or removes a consumer, or rejects one of its records.
 type ConsumerChange struct {
-	Name      string
-	Remove    bool
-	Reject    *Reject `json:",omitempty"`
-	Start     wire.Start
-	Check     bool     // change nothing
-	Streams   []uint64 // only in these streams
-	Partition *uint32  // only in this partition of the streams; nil: in all
+	Name       string
+	Remove     bool
+	Reject     *Reject `json:",omitempty"`
+	PauseUntil *int64  `json:",omitempty"` // Unix ms; 0 resumes the consumer
+	Start      wire.Start
+	Check      bool     // change nothing
+	Streams    []uint64 // only in these streams
+	Partition  *uint32  // only in this partition of the streams; nil: in all
 	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
 	// by now. Older nodes send none.
 	Authorized []scope.Consumer `json:",omitempty"`

@@ -13,7 +13,7 @@ import (
 // record, or a secret.
 var shown = []protoreflect.Name{
 	"name", "stream", "consumer", "subject", "subjects", "reason", "nats_settings", "paths", "etag", "request_id",
-	"effect", "who", "rights", "role", "token_id", "key_id", "client_ids", "user", "place",
+	"effect", "who", "rights", "role", "token_id", "key_id", "client_ids", "user", "place", "kind", "filters", "dead_letter",
 }
 
 // mostDetails is how many bytes of a request the audit log keeps.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -32,7 +34,8 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	case len(meant) > 0 && meant[0] != s.clusterID():
 		err = build(codes.Unavailable, "this address leads to another cluster than the one that the call is meant for")
 	case at != "" && !calls.AboutRecords(method):
-		err = build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))
+		err = build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at),
+			&errdetails.ErrorInfo{Reason: link.AdminElsewhere, Domain: domain, Metadata: map[string]string{"address": at}})
 	default:
 		name, err = s.gate.Turn(&calls.Call{Conn: from.conn, Method: method, Authorization: info.Header.Get("authorization")})
 	}

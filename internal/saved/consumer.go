@@ -15,11 +15,12 @@ import (
 
 // Consumer has the fields of consumers.Consumer, but no ID.
 type Consumer struct {
-	Name      string
-	Config    wire.ConsumerConfig
-	Note      string // of a NATS consumer: its NATS name, a space, and its settings as JSON
-	Committed bool
-	Group     Group // only if Committed
+	Name        string
+	Config      wire.ConsumerConfig
+	Note        string // of a NATS consumer: its NATS name, a space, and its settings as JSON
+	Committed   bool
+	Group       Group // only if Committed
+	PausedUntil int64
 	Progress
 }
 
@@ -43,7 +44,7 @@ type Progress struct {
 func Of(c *consumers.Consumer) *Consumer {
 	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Progress: Progress{
 		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Mark, Metadata: c.Metadata}}
-	if c.Config.Kind == wire.KindQueue {
+	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
 	}
 	return s
@@ -96,6 +97,9 @@ func (c *Consumer) Create(out *consumers.Commands) {
 	}
 	if c.Committed {
 		out.Commit(c.Name, c.Floor, c.Metadata)
+	}
+	if c.PausedUntil != 0 {
+		out.Pause(c.Name, c.PausedUntil)
 	}
 }
 

@@ -22,6 +22,8 @@ type (
 	goawayBody   struct{ Goaway }
 	ratesBody    struct{ Rates }
 	distanceBody struct{ Distance }
+	lagBody      struct{ Lag }
+	backlogBody  struct{ Backlog }
 	pingBody     struct{ Ping }
 	errorBody    struct{ Error }
 	metadataBody struct {
@@ -66,6 +68,8 @@ func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.A
 func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *ratesBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *distanceBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
+func (b *lagBody) frame(dst []byte, _ Op, corr uint32) []byte       { return b.AppendTo(dst, corr) }
+func (b *backlogBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *pingBody) frame(dst []byte, op Op, corr uint32) []byte     { return b.AppendTo(dst, op, corr) }
 func (b *errorBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *metadataBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
@@ -220,6 +224,10 @@ func newBody(op Op, version uint8) body {
 		return new(pingBody)
 	case OpDistance:
 		return new(distanceBody)
+	case OpLag:
+		return new(lagBody)
+	case OpBacklog:
+		return new(backlogBody)
 	case OpRates:
 		return new(ratesBody)
 	case OpGoaway:

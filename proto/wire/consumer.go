@@ -223,6 +223,12 @@ const (
 	OutcomeNoted Outcome = 7
 )
 
+// PausedUntilResumed is the end of a pause that has no duration: the start of the year 9999, in Unix ms.
+const PausedUntilResumed = 253370764800000
+
+// NoDemandLimit is the value of Credit.Records that lets a queue send records without further demand.
+const NoDemandLimit = 1 << 30
+
 // MaxBackoff is the largest number of delays in a consumer's Backoff.
 const MaxBackoff = 64
 

@@ -76,6 +76,16 @@ func (c Code) String() string {
 	return fmt.Sprintf("CODE(%d)", uint16(c))
 }
 
+// CodeNamed undoes Code.String.
+func CodeNamed(name string) (c Code, ok bool) {
+	for c, its := range codeNames {
+		if its == name {
+			return c, true
+		}
+	}
+	return 0, false
+}
+
 // ErrorBits say what an ERROR means for its conversation and connection.
 type ErrorBits uint8
 

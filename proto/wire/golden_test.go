@@ -191,6 +191,8 @@ var vectors = []vector{
 		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
 		MaxInFlight: 1, Keep: SettingAckWait | SettingBackoff | SettingDeadLetter | SettingExpire,
 	}}}},
+	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
+	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},
 	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},
 	{"deliver", OpDeliver, 6, &deliverBody{Deliveries: 2, recordsBody: recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1142, Next: 1145},

@@ -38,6 +38,8 @@ const (
 	OpSettled  Op = 56 // to client: outcomes are on stable storage
 	OpOwner    Op = 57 // OWNERSHIP; both: a partition changes its owner
 	OpSettings Op = 58 // to client: the stored settings of a queue; needs FeatureSettings
+	OpLag      Op = 59 // to node: a member asks for the lag of its consumer; this and the next need FeatureLag
+	OpBacklog  Op = 60 // to client: answers LAG
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -48,7 +50,7 @@ var opNames = [256]string{
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
-	OpDistance: "DISTANCE", OpRaft: "RAFT",
+	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpRaft: "RAFT",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -62,6 +62,10 @@ const (
 	// FeatureScattered tells a client if the keys of a stream may be in any partition: StreamScattered,
 	// NextScattered and Conditions.OnlyHere.
 	FeatureScattered Features = 262144
+	// FeatureLag lets a member ask for the lag of its consumer: LAG and BACKLOG.
+	FeatureLag Features = 524288
+	// FeatureCompacted tells a client which streams are compacted: StreamCompacted.
+	FeatureCompacted Features = 1048576
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -124,6 +124,9 @@ const StreamDeleted StreamBits = 1
 // StreamScattered marks a stream whose keys may be in any partition. It needs version 3 and FeatureScattered.
 const StreamScattered StreamBits = 2
 
+// StreamCompacted marks a stream that keeps only the newest records of each key. It needs version 3 and FeatureCompacted.
+const StreamCompacted StreamBits = 4
+
 // Retention limits how much a partition keeps. 0 means no limit.
 type Retention struct {
 	MaxAge     time.Duration // whole ms
@@ -317,7 +320,7 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 	s.Replicas = d.u8("replicas")
 	s.Retention = d.retention()
 	s.Subjects = d.subjects()
-	if other := s.Bits &^ StreamDeleted; other != 0 && (other != StreamScattered || version < 3) {
+	if other := s.Bits &^ StreamDeleted; other != 0 && (other&^(StreamScattered|StreamCompacted) != 0 || version < 3) {
 		d.fail("undefined stream bits %#x", uint8(s.Bits))
 	}
 	n := d.count("partitions", 5)

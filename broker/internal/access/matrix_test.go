@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -14,6 +15,7 @@ import (
 	reflectpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -167,6 +169,17 @@ var wireMatrix = map[wire.Op][]cell{
 		p.Send(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.Corr))
 		return p.Outcome()
 	}}},
+	wire.OpLag: {{what: "", allowed: Subscribers, do: func(m *Matrix, p *WireClient) wire.Code {
+		if code := m.Consume(p, "orders.>", ""); code != 0 {
+			if p.Ask(wire.Lag{Member: p.Corr}) == 0 {
+				return 0
+			}
+			return code
+		}
+		p.Recv(wire.OpOwner)
+		return p.Ask(wire.Lag{Member: p.Corr})
+	}}},
+	wire.OpBacklog: notForClients(wire.OpBacklog),
 	wire.OpWelcome: notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
@@ -284,6 +297,24 @@ var grpcMatrix = map[string][]call{
 	}),
 	"tidewire.admin.v1.QueueService/RejectRecord": consumerCalls(func(name string) proto.Message {
 		return &adminv1.RejectRecordRequest{Consumer: name, ValidateOnly: true}
+	}),
+	"tidewire.admin.v1.ConsumerAdminService/CreateConsumer": {
+		{"", Subscribers, static(&adminv1.CreateConsumerRequest{Consumer: "declared", Kind: "queue",
+			Settings: &adminv1.ConsumerSettings{Filters: []string{"orders.new"}}})},
+		{"with a filter too many", Admins, static(&adminv1.CreateConsumerRequest{Consumer: "wide", Kind: "queue",
+			Settings: &adminv1.ConsumerSettings{Filters: []string{"orders.new", "secret.new"}}})},
+		{"with dead letters", Admins, static(&adminv1.CreateConsumerRequest{Consumer: "leaking", Kind: "queue",
+			Settings: &adminv1.ConsumerSettings{Filters: []string{"orders.new"}, DeadLetter: "secret.dead"}})}},
+	"tidewire.admin.v1.ConsumerAdminService/UpdateConsumer": append(consumerCalls(func(name string) proto.Message {
+		return &adminv1.UpdateConsumerRequest{Consumer: name, Settings: &adminv1.ConsumerSettings{Expire: durationpb.New(time.Hour)}}
+	}), call{"to a wider filter", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.UpdateConsumerRequest{Consumer: m.Consumer("orders"), Settings: &adminv1.ConsumerSettings{Filters: []string{"orders.>", "secret.>"}}}
+	}}),
+	"tidewire.admin.v1.ConsumerAdminService/PauseConsumer": consumerCalls(func(name string) proto.Message {
+		return &adminv1.PauseConsumerRequest{Consumer: name}
+	}),
+	"tidewire.admin.v1.ConsumerAdminService/ResumeConsumer": consumerCalls(func(name string) proto.Message {
+		return &adminv1.ResumeConsumerRequest{Consumer: name}
 	}),
 	"tidewire.admin.v1.QueueService/CheckQueue": {{"", Subscribers, static(&adminv1.CheckQueueRequest{Filter: "orders.new"})},
 		{"with dead letters", Admins, static(&adminv1.CheckQueueRequest{Filter: "orders.new", DeadLetter: "secret.dead"})}},

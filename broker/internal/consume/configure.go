@@ -26,7 +26,19 @@ type Applicant struct {
 
 	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
 	NameIsFree bool
+
+	Intent Intent
 }
+
+// Intent says what an Applicant wants to do with a consumer.
+type Intent int
+
+// The intents. The last two are those of the admin API.
+const (
+	ToJoin   Intent = iota
+	ToCreate        // an existing consumer must stay as it is
+	ToUpdate
+)
 
 // joinPlan is what a CONSUME does to its consumer.
 type joinPlan struct {
@@ -64,7 +76,12 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	if p.changes != "" {
 		changed = fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, p.changes)
 	}
-	if err = a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &p.config) }); err != nil {
+	err = a.Command(func(c *consumers.Commands) {
+		if c.Configure(q.Consumer, at, &p.config); len(elsewhere) > 0 {
+			a.inheritPause(c, &elsewhere[0])
+		}
+	})
+	if err != nil {
 		return changed, err
 	}
 	a.reconfigured(q.Consumer)
@@ -79,6 +96,7 @@ func (a *Partition) reconfigured(name string) {
 		for _, m := range g.members {
 			m.Client.Reconfigured()
 		}
+		g.followPauseLocked()
 	}
 }
 
@@ -113,7 +131,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 		has = &elsewhere[0].Config
 	}
 	if has != nil {
-		p.config = merged(q, has)
+		p.config = merged(q, has, who.keptSettings(q))
 		p.changes = differences(has, &p.config)
 	}
 	taken := func(format string, args ...any) error {
@@ -122,10 +140,12 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	switch other := a.otherFilterLocked(q); {
 	case has != nil && has.Kind != q.Config.Kind:
 		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
+	case p.changes != "" && who.Intent == ToCreate:
+		err = taken("consumer %q exists, and this would change %s: update it, or choose another name", q.Consumer, p.changes)
 	case other != nil:
 		err = taken("client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
 	case p.exists && p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
-		err = taken("NATS clients have made consumer %q, and joining would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
+		err = taken("NATS clients have made consumer %q, and this would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
 	case p.config.DeadLetter != dead && who.ByRules && !env.CoversFilters(has.Filters, q.Config.Filters):
 		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
 		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
@@ -142,17 +162,17 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	return p, err
 }
 
-// keptSettings returns the settings that a CONSUME leaves as they are. One without any setting keeps all.
-func keptSettings(q *wire.Consume) wire.SettingBits {
-	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all {
+// keptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
+func (who *Applicant) keptSettings(q *wire.Consume) wire.SettingBits {
+	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && who.Intent == ToJoin {
 		return all
 	}
 	return q.Keep
 }
 
 // merged returns the settings that an existing consumer has after a CONSUME.
-func merged(q *wire.Consume, has *wire.ConsumerConfig) wire.ConsumerConfig {
-	c, keep := q.Config, keptSettings(q)
+func merged(q *wire.Consume, has *wire.ConsumerConfig, keep wire.SettingBits) wire.ConsumerConfig {
+	c := q.Config
 	if keep&wire.SettingAckWait != 0 {
 		c.AckWait = has.AckWait
 	}

@@ -20,11 +20,12 @@ type Consumers struct {
 
 	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
 	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
-	OnConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
-	Readers          func(consumer string) []Reader   // of the groups that this node coordinates; "": of all
-	owners           owners                           // of consumers with positions
-	pumps            chan struct{}                    // holds one item for each queue that reads at present
-	idleSince        atomic.Pointer[time.Time]        // see watchProgress
+	OnConsumerChange func(stream uint64, name string)                 // an operator has moved or removed a consumer
+	PauseExternal    func(stream, name string, until time.Time) error // of a NATS consumer; the zero time resumes it
+	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
+	owners           owners                                           // of consumers with positions
+	pumps            chan struct{}                                    // holds one item for each queue that reads at present
+	idleSince        atomic.Pointer[time.Time]                        // see watchProgress
 	idle             idleGroups
 	Backlogs         atomic.Pointer[[]telemetry.Backlog]
 	PartitionLags    atomic.Pointer[[]telemetry.PartitionLag]

@@ -93,6 +93,20 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	}
 }
 
+// Backlog returns the lag of the member's consumer. It may read records, so it must not be called on a loop.
+func (m *Member) Backlog() (wire.Backlog, error) {
+	a, name := m.of, m.group.consumer.Name
+	found := a.States(name)
+	if len(found) == 0 {
+		return wire.Backlog{}, consumerMoved(name)
+	}
+	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
+	a.countLeft(found, false, new(countBytes/partitions), new(oldestBytes/partitions))
+	s := &found[0]
+	return wire.Backlog{Committed: s.Floor, HighWatermark: s.High, Records: s.Left, Oldest: uint64(max(s.Oldest, 0)),
+		AtMost: s.AtMost}, a.part.CheckLeads()
+}
+
 // gapsBelow returns the offset below which records may have been removed from the middle of the log.
 func gapsBelow(p *replica.Partition) uint64 {
 	if b := p.Raft.Log().Bounds(); b.Settled > b.Start {

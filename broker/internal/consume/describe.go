@@ -136,7 +136,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		}
 		all = append(append(all, states...), idle...)
 	}
-	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.Partition == nil { // an operator has dealt with them
+	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.PauseUntil == nil && c.Partition == nil { // an operator has dealt with them
 		cs.Failures.Forget(func(f *diagnose.Cause) bool {
 			return (f.Consumer == c.Name && f.Kind != diagnose.Rewound || f.Kind == diagnose.Matched) && slices.Contains(c.Streams, f.Stream)
 		})
@@ -190,7 +190,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	defer a.mu.Unlock()
 	for _, c := range choose() {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
-			Start: start, High: high}}
+			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}}
 		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)
@@ -364,6 +364,20 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 			return nil, err
 		}
 	}
-	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
+	if change.PauseUntil != nil { // an older version would move it too
+		if err := cs.Catalog.State().AllRead(cluster.FormatPauses); err != nil {
+			return nil, err
+		}
+	}
+	states, _, _, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
+	if change.Check && change.PauseUntil != nil && *change.PauseUntil != 0 {
+		if err := checkPausable(states); err != nil {
+			return nil, err
+		}
+	}
+	changed := make([]admin.ConsumerState, len(states))
+	for i := range states {
+		changed[i] = states[i].ConsumerState
+	}
 	return changed, err
 }

@@ -43,7 +43,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new.
-	inherits := q.Config.Kind == wire.KindQueue && keptSettings(q) != 0 || q.Start.From != wire.FromFirst
+	inherits := q.Config.Kind == wire.KindQueue && who.keptSettings(q) != 0 || q.Start.From != wire.FromFirst
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
@@ -119,7 +119,7 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
 			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
-				MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
+				PausedUntil: pausedUntil(st, c), MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
 		}
 		a.mu.Unlock()
 	}

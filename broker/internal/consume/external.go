@@ -221,7 +221,5 @@ func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use])
 	if u.Failure.Deliveries > 0 && u.Failure.Offset >= s.Floor {
 		s.failure = &u.Failure
 	}
-	if s.Halted = u.Halted; time.Until(u.Paused) > 0 {
-		s.PausedUntil = u.Paused.UnixMilli()
-	}
+	s.Halted = u.Halted
 }

@@ -19,6 +19,9 @@ type group struct {
 	ended     bool
 	timer     *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
 
+	paused     bool
+	pauseTimer *time.Timer
+
 	// With positions:
 	owner    *Member   // reads the partition; nil: nobody
 	reserved string    // only the member with this name may get the partition; "": any
@@ -48,6 +51,7 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	}
 	g := &group{partition: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
 	a.groups[c.Name] = g
+	g.followPauseLocked()
 	return g
 }
 

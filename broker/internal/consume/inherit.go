@@ -77,6 +77,7 @@ func (a *Partition) inheritNow() error {
 			if c.Configure(found[i].Name, 0, &found[i].Config); found[i].Committed {
 				c.Commit(found[i].Name, 0, "")
 			}
+			a.inheritPause(c, &found[i].ConsumerState)
 		}
 	})
 }

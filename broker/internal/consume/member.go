@@ -100,7 +100,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
 	}
-	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), m.budget <= 0
+	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), g.paused || m.budget <= 0
 	g.joinQueueLocked(m)
 	return false, nil
 }
@@ -144,7 +144,7 @@ func (m *Member) AddCredit(c wire.Credit) {
 		g.pumpLocked()
 	}
 	if c.OnDemand {
-		m.worker.Ask(int(min(c.Records, 1<<30)))
+		m.worker.Ask(int(min(c.Records, wire.NoDemandLimit)))
 		g.pumpLocked()
 	}
 }

@@ -67,10 +67,10 @@ func (g *group) balanceLocked() {
 	}
 	best := g.nextOwnerLocked()
 	switch {
-	case best == nil:
+	case best == nil, g.paused && g.owner == nil:
 	case g.owner == nil:
 		g.grantLocked(best)
-	case g.owner != best && !g.recalled && !g.granting:
+	case (g.owner != best || g.paused) && !g.recalled && !g.granting:
 		g.recalled = true
 		if a := g.partition; a.notesHolders() { // a new leader must not reserve the partition for a member that has to return it
 			a.commands.Grant(g.consumer.ID, "")

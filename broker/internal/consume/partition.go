@@ -167,7 +167,7 @@ func (a *Partition) expire(now time.Time) {
 		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
 			g.noteSkippedLocked()
 		}
-		if c.Config.Expire == 0 || a.groups[c.Name] != nil || a.uses[c.Name] != nil {
+		if c.Config.Expire == 0 || a.groups[c.Name] != nil || a.uses[c.Name] != nil || c.PausedUntil > now.UnixMilli() {
 			continue
 		}
 		since, known := a.unused[c.ID]

@@ -311,10 +311,11 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 // mostPosted is how many bytes of frames may be on their way to a member's client.
 const mostPosted = 2 << 20
 
-// pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads and is
+// pauseLocked has the queue give the member nothing while the queue is paused, or the member has no credit or does not read.
+// Only the loop can tell whether it reads and is
 // below its rates, so the queue also waits if it is far ahead of the loop.
 func (m *Member) pauseLocked() {
-	paused := m.budget <= 0 || m.parked || m.posted >= mostPosted || m.posted > 0 && m.worker.AtOnce > 0
+	paused := m.group.paused || m.budget <= 0 || m.parked || m.posted >= mostPosted || m.posted > 0 && m.worker.AtOnce > 0
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {

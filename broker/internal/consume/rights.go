@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -57,21 +58,31 @@ func storedScope(st *cluster.Stream, c *consumers.Consumer) *scope.Consumer {
 	return s
 }
 
-// deliverSubject returns the subject to which a consumer of a door pushes its records, or "". note ends with its settings, which are JSON.
+// deliverSubject returns the subject to which a NATS consumer pushes its records, or "".
 func deliverSubject(note string) string {
 	if !strings.Contains(note, `"deliver_subject"`) {
 		return ""
 	}
+	return notedSettings(note).DeliverTo
+}
+
+// externalSettings are the settings of a NATS consumer that this package needs.
+type externalSettings struct {
+	Name       string    `json:"name"`
+	DeliverTo  string    `json:"deliver_subject"`
+	PauseUntil time.Time `json:"pause_until"`
+}
+
+// notedSettings decodes the JSON with which the note of a NATS consumer ends.
+func notedSettings(note string) externalSettings {
 	var settings struct {
-		Config struct {
-			DeliverTo string `json:"deliver_subject"`
-		} `json:"config"`
+		Config externalSettings `json:"config"`
 	}
 	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
 		_, note, _ = strings.Cut(note, " ")
-		_ = json.Unmarshal([]byte(note), &settings) // the door does not run a consumer whose settings it cannot read
+		_ = json.Unmarshal([]byte(note), &settings) // the front end does not run a consumer whose settings it cannot read
 	}
-	return settings.Config.DeliverTo
+	return settings.Config
 }
 
 // Authorize returns an error if the client of a member may not use the consumer any more.

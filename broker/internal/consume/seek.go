@@ -15,11 +15,14 @@ import (
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
 const previewBytes = 512 << 20
 
-// change moves or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
+// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *admin.ConsumerChange, budget *int64) ([]State, error) {
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+		if c.PauseUntil != nil {
+			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
+		}
 		a.consumers.idle.use(time.Now(), c.Name)
 		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)
 	}
@@ -35,6 +38,9 @@ func (a *Partition) changeClaimed(c *admin.ConsumerChange, budget *int64) (found
 	switch s := &found[0]; {
 	case c.Reject != nil:
 		err = a.reject(s, c)
+	case c.PauseUntil != nil && c.Check:
+	case c.PauseUntil != nil:
+		err = a.pause(s.Name, *c.PauseUntil)
 	case c.Remove && !c.Check:
 		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 	case !c.Remove:

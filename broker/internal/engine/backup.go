@@ -81,6 +81,11 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
 		return "", err
 	}
+	if one.PausedUntil != 0 {
+		if err := en.AllRead(cluster.FormatPauses); err != nil {
+			return "", err
+		}
+	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
 	if err != nil {
 		return "", err

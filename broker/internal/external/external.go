@@ -56,7 +56,6 @@ type Progress struct {
 type Use struct {
 	Used      time.Time         // when a client was last there
 	Failure   consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
-	Paused    time.Time         // it delivers nothing before
 	Held, Due int               // unacked records with clients, and those that wait for a redelivery
 	Halted    string            // why it may deliver nothing; empty: it may
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // adminConsumers implements admin.Consumers.
@@ -28,10 +30,20 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.Consume
 			}
 		}
 	}
-	if !change.Check && !change.Remove {
+	if !change.Check && !change.Remove && change.PauseUntil == nil {
 		if err := a.engine.NoteSeek(ctx, change.Name); err != nil {
 			return nil, err
 		}
 	}
 	return a.consumersPart.ChangeConsumer(ctx, change)
+}
+
+func (*adminNode) DeclaresConsumers() error { return nil }
+
+func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, update bool) error {
+	intent := consume.ToCreate
+	if update {
+		intent = consume.ToUpdate
+	}
+	return a.manager.engine.As(*calls.Caller(ctx)).DeclareConsumer(ctx, streams, q, intent)
 }

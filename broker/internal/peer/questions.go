@@ -49,6 +49,7 @@ const (
 	AskUsage        Question = 50 // a quota, or all; what their clients use at the node
 	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made
 	AskCandidate    Question = 65 // a group; replica.Candidate
+	AskDeclare      Question = 66 // a client, and a consumer to create or update in a partition; why it was refused, or null
 )
 
 // The questions for backups.

@@ -63,7 +63,9 @@ type Consumer struct {
 	// When the first of them is due. Absent if there are none.
 	NextDue *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
 	// The longest delay among them. Absent if there are none.
-	LongestDelay  *durationpb.Duration `protobuf:"bytes,19,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
+	LongestDelay *durationpb.Duration `protobuf:"bytes,19,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
+	// The end of its pause, if it is paused in any partition. A time in the year 9999: until it is resumed.
+	PausedUntil   *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +229,13 @@ func (x *Consumer) GetNextDue() *timestamppb.Timestamp {
 func (x *Consumer) GetLongestDelay() *durationpb.Duration {
 	if x != nil {
 		return x.LongestDelay
+	}
+	return nil
+}
+
+func (x *Consumer) GetPausedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.PausedUntil
 	}
 	return nil
 }
@@ -425,7 +434,7 @@ type ConsumerPartition struct {
 	LostAtLeast uint64 `protobuf:"varint,20,opt,name=lost_at_least,json=lostAtLeast,proto3" json:"lost_at_least,omitempty"`
 	// The partition has just got another leader, and the members may not have joined it yet.
 	Rejoining bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
-	// A NATS client has paused the consumer until this time. Not set if it is not paused.
+	// The consumer is paused until this time. Not set if it is not paused.
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	// Why a NATS push consumer may deliver nothing: the client that made it has lost a permission. Empty if it may deliver.
 	Halted string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
@@ -1988,7 +1997,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaf\x06\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -2011,7 +2020,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x0fsettings_differ\x18\x10 \x01(\bR\x0esettingsDiffer\x12\x18\n" +
 	"\adelayed\x18\x11 \x01(\x04R\adelayed\x125\n" +
 	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12>\n" +
-	"\rlongest_delay\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\"\xc2\x01\n" +
+	"\rlongest_delay\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\x12=\n" +
+	"\fpaused_until\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -2210,46 +2220,47 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
 	25, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
 	24, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
-	24, // 7: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	24, // 8: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	25, // 9: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 10: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	24, // 11: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	24, // 12: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
-	4,  // 13: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	24, // 14: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	24, // 15: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	25, // 16: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	25, // 17: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
-	24, // 18: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
-	24, // 19: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
-	0,  // 20: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 21: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 22: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	25, // 23: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 24: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	19, // 25: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 26: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 27: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 28: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 29: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 30: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
-	17, // 31: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	20, // 32: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	22, // 33: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 34: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 35: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 36: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 37: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 38: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
-	18, // 39: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	21, // 40: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	23, // 41: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	34, // [34:42] is the sub-list for method output_type
-	26, // [26:34] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	25, // 7: tidewire.admin.v1.Consumer.paused_until:type_name -> google.protobuf.Timestamp
+	24, // 8: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	24, // 9: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	25, // 10: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 11: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
+	24, // 12: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	24, // 13: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	4,  // 14: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
+	24, // 15: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	24, // 16: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	25, // 17: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	25, // 18: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	24, // 19: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	24, // 20: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
+	0,  // 21: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 22: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 23: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	25, // 24: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 25: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	19, // 26: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 27: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 28: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 29: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 30: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 31: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
+	17, // 32: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	20, // 33: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	22, // 34: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 35: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 36: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 37: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 38: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 39: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
+	18, // 40: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	21, // 41: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	23, // 42: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	35, // [35:43] is the sub-list for method output_type
+	27, // [27:35] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

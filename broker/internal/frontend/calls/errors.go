@@ -23,7 +23,7 @@ var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeNotLeader: codes.Unavailable, wire.CodeLimit: codes.ResourceExhausted, wire.CodeUnknownOutcome: codes.Unavailable,
 	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss, wire.CodeKeyChanged: codes.Aborted,
 	wire.CodeConsumerExists: codes.FailedPrecondition, wire.CodeNoDeadLetters: codes.FailedPrecondition, wire.CodeFenced: codes.Aborted, wire.CodeNotHeld: codes.Aborted, wire.CodeProducerExpired: codes.Aborted, wire.CodeProducerFenced: codes.Aborted,
-	wire.CodeDisconnected:    codes.Unavailable,
+	wire.CodeDisconnected: codes.Unavailable, wire.CodeUndecided: codes.Unavailable,
 	wire.CodeSubjectMismatch: codes.InvalidArgument, wire.CodeBadChecksum: codes.InvalidArgument, wire.CodeBadBatch: codes.InvalidArgument,
 }
 

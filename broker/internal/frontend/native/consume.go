@@ -58,14 +58,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	var changed string
 	return s.later(corr, func(ctx context.Context) (err error) {
 		caller := s.offLoop()
-		if _, exists := a.Stored(q.Consumer); !exists {
-			made, err := caller.Reserve(ctx, auth.Consumers, q.Consumer)
-			if err != nil {
-				return err
-			}
-			defer made()
-		}
-		if changed, err = a.Configure(ctx, q, caller.Applicant()); changed != "" {
+		if changed, err = caller.ConfigureConsumer(ctx, a, q, caller.Applicant()); changed != "" {
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return err
@@ -219,6 +212,20 @@ func (s *session) consumed(f wire.Frame) error {
 		s.refuse(f.Corr, err)
 	}
 	return nil
+}
+
+// lag serves LAG. It needs no permission, because the node ends a member that loses one.
+func (s *session) lag(corr uint32, q wire.Lag) error {
+	m, ok := s.conversations[q.Member].(*consumption)
+	if !ok {
+		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
+			Message: fmt.Sprintf("Corr %d is not a member of a consumer", q.Member)}
+	}
+	var backlog wire.Backlog
+	return s.later(corr, func(context.Context) (err error) {
+		backlog, err = m.member.Backlog()
+		return err
+	}, func() { s.out = backlog.AppendTo(s.output(), corr) })
 }
 
 // Settled implements Client.

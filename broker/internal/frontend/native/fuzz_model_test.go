@@ -209,7 +209,7 @@ func (x *exchange) frame(f wire.Frame) {
 		}
 	case wire.OpPing, wire.OpPong:
 		err = new(wire.Ping).Decode(f.Body)
-	case wire.OpConsumed, wire.OpConsume, wire.OpOwner: // the client has not announced the feature
+	case wire.OpConsumed, wire.OpConsume, wire.OpOwner, wire.OpLag: // the client has not announced the feature
 		c.foreign++
 	default:
 		x.stage = stageDead // a client never sends this op

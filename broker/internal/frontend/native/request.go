@@ -102,6 +102,11 @@ func (s *session) handle(f wire.Frame) (err error) {
 		if err = q.DecodeVersion(f.Body, f.Version); err == nil {
 			err = s.consume(f.Corr, &q)
 		}
+	case wire.OpLag:
+		var q wire.Lag
+		if err = q.Decode(f.Body); err == nil {
+			err = s.lag(f.Corr, q)
+		}
 	case wire.OpSub:
 		var q wire.Subscribe
 		if err = q.DecodeVersion(f.Body, f.Version); err == nil {

@@ -228,7 +228,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-		wire.FeatureScattered)
+		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -303,7 +303,7 @@ func (s *session) frame(f wire.Frame) error {
 			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
 		return nil
 	}
-	if !s.knowsConsumers() && (f.Op == wire.OpConsume || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
+	if !s.knowsConsumers() && (f.Op == wire.OpConsume || f.Op == wire.OpLag || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
 		s.misplaced(f.Corr, errNoConsumers)
 		return nil
 	}
@@ -328,7 +328,7 @@ func (s *session) frame(f wire.Frame) error {
 		return s.pong(f)
 	case wire.OpClose, wire.OpUnsub:
 		return s.endConversation(f)
-	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume:
+	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume, wire.OpLag:
 		return s.request(f)
 	case wire.OpConsumed:
 		return s.consumed(f)

@@ -97,6 +97,9 @@ func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, featur
 		if version > 2 && features&wire.FeatureScattered != 0 && replica.Scattered(st) {
 			info.Bits |= wire.StreamScattered
 		}
+		if version > 2 && features&wire.FeatureCompacted != 0 && st.KeepLatest > 0 {
+			info.Bits |= wire.StreamCompacted
+		}
 		t.Streams = append(t.Streams, info)
 	}
 	for i, n := range t.Nodes {

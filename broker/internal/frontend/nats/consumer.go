@@ -241,7 +241,7 @@ func (k *consumer) expired(now time.Time) bool {
 // noteUse tells operators how the consumer stands.
 func (k *consumer) noteUse() {
 	now := time.Now()
-	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Paused: k.config.Pause(now).Until, Halted: k.push.halted}
+	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Halted: k.push.halted}
 	if now.Sub(k.used) > time.Second && k.attended() {
 		use.Used = now
 	}

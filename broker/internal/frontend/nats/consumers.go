@@ -439,10 +439,30 @@ func (q *call) pauseConsumer(k *consumer) (any, error) {
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
+	err := q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.pause(r.Until))
+	return k.shown.Load().Config.Pause(time.Now()), err
+}
+
+// pause pauses the consumer until a time. The zero time resumes it. The caller holds creating.
+func (k *consumer) pause(until time.Time) error {
 	next := *k.shown.Load()
-	next.Config = next.Config.PausedUntil(r.Until)
-	err := q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.reconfigure(&next))
-	return next.Config.Pause(time.Now()), err
+	next.Config = next.Config.PausedUntil(until)
+	return k.reconfigure(&next)
+}
+
+// PauseConsumer does for an operator what CONSUMER.PAUSE does. This node must lead the stream.
+func (s *Server) PauseConsumer(stream, name string, until time.Time) error {
+	opened, err := s.streamNamed(stream)
+	if err != nil {
+		return err
+	}
+	k, err := opened.consumer(name)
+	if err != nil {
+		return err
+	}
+	opened.creating.Lock()
+	defer opened.creating.Unlock()
+	return k.pause(until)
 }
 
 func (q *call) resetConsumer(k *consumer) (any, error) {

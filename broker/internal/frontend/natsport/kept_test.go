@@ -136,6 +136,14 @@ func TestNATSConsumersOutlastLeader(t *testing.T) {
 			if until := time.UnixMilli(states[0].PausedUntil); until.UTC().Year() != 2200 {
 				t.Errorf("for operators, the pause lasts until %v", until)
 			}
+			a := Administer(t, leader)
+			api := adminv1.NewConsumerAdminServiceClient(a.Conn)
+			if _, err := api.ResumeConsumer(a.Ctx, &adminv1.ResumeConsumerRequest{Consumer: "orders.paused"}); err != nil || w.info("paused").Paused {
+				t.Errorf("an operator has not resumed it: %v", err)
+			}
+			if _, err := api.PauseConsumer(a.Ctx, &adminv1.PauseConsumerRequest{Consumer: "orders.paused"}); err != nil || !w.info("paused").Paused {
+				t.Errorf("an operator has not paused it: %v", err)
+			}
 		})
 	}
 }

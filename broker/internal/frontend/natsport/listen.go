@@ -272,3 +272,11 @@ func (np *Port) ConsumerChanged(stream uint64, name string) {
 		s.ConsumerChanged(stream, name)
 	}
 }
+
+// PauseConsumer calls nats.Server.PauseConsumer.
+func (np *Port) PauseConsumer(stream, name string, until time.Time) error {
+	if s := np.server.Load(); s != nil {
+		return s.PauseConsumer(stream, name, until)
+	}
+	return &wire.Error{Code: wire.CodeUnsupported, Message: "it is a NATS consumer, and its leader serves no NATS clients"}
+}

@@ -1,0 +1,107 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// While a consumer is paused, a queue hands out no records, and the partitions of a consumer group have no owner. The
+// members stay connected, so clients need not know about pauses.
+
+// pausedUntil returns when the pause of a consumer ends, in Unix ms. It returns 0 if the consumer is not paused now. A
+// NATS consumer has its pause in its settings, where NATS clients see and change it.
+func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
+	until := c.PausedUntil
+	if note := doorNote(st, c); strings.Contains(note, `"pause_until"`) {
+		until = notedSettings(note).PauseUntil.UnixMilli()
+	}
+	if until <= nowMs() {
+		return 0
+	}
+	return until
+}
+
+// pause pauses a consumer until a time, or resumes it with 0. The caller has claimed its name. For a NATS consumer it
+// does nothing; see pauseExternal.
+func (a *Partition) pause(name string, until int64) error {
+	if until != 0 {
+		if err := a.consumers.AllRead(cluster.FormatPauses); err != nil {
+			return err
+		}
+	}
+	defer a.reconfigured(name)
+	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.PausedUntil != until && !ofDoor(a.part.Stream(), c) {
+			out.Pause(name, until)
+		}
+	})
+}
+
+// pauseExternal is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
+func (a *Partition) pauseExternal(name string, until int64) error {
+	st, note := a.part.Stream(), ""
+	a.mu.Lock()
+	if c := a.state.Consumer(name); c != nil {
+		note = doorNote(st, c)
+	}
+	a.mu.Unlock()
+	if note == "" {
+		return nil
+	}
+	var end time.Time
+	if until != 0 {
+		end = time.UnixMilli(until)
+	}
+	return a.consumers.PauseExternal(st.Name, notedSettings(note).Name, end)
+}
+
+// inheritPause adds the command that gives a new consumer the pause that it has in another partition.
+func (a *Partition) inheritPause(out *consumers.Commands, from *admin.ConsumerState) {
+	if from.PausedUntil != 0 && a.consumers.AllRead(cluster.FormatPauses) == nil {
+		out.Pause(from.Name, from.PausedUntil)
+	}
+}
+
+// pauseCheck is how often a paused group looks whether its pause has ended. The end is a time of the wall clock, which
+// may be set meanwhile.
+const pauseCheck = time.Second
+
+// followPauseLocked makes the group obey the stored pause.
+func (g *group) followPauseLocked() {
+	was, until := g.paused, pausedUntil(g.partition.part.Stream(), g.consumer)
+	if g.paused = until != 0; g.paused && g.pauseTimer == nil {
+		g.pauseTimer = time.AfterFunc(min(time.Until(time.UnixMilli(until)), pauseCheck), func() {
+			g.partition.mu.Lock()
+			defer g.partition.mu.Unlock()
+			if g.pauseTimer = nil; !g.ended {
+				g.followPauseLocked()
+			}
+		})
+	}
+	switch {
+	case g.paused == was:
+	case g.consumer.Config.Kind != wire.KindQueue:
+		g.balanceLocked()
+	case g.queue != nil:
+		for _, m := range g.members {
+			m.pauseLocked()
+		}
+	}
+}
+
+// checkPausable returns an error if only Kafka clients use the consumer.
+func checkPausable(states []State) error {
+	native := func(s State) bool { return len(s.Members) > 0 && s.Members[0] != aloneMember }
+	if !slices.ContainsFunc(states, func(s State) bool { return s.Committed }) || slices.ContainsFunc(states, native) {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("%q is a Kafka group, and the node cannot pause it, "+
+		"because Kafka fetches name no group: pause or stop its clients", states[0].Name)}
+}

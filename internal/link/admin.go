@@ -1,0 +1,40 @@
+package link
+
+import (
+	"context"
+	"net"
+)
+
+// Access is what the admin package borrows from a client to reach the gRPC API.
+type Access struct {
+	// Address returns the address of a node that the client is connected to. With other, it tries to use another node
+	// than before.
+	Address func(ctx context.Context, other bool) (string, error)
+	// Dial opens a connection for HTTP/2, with the dialer and the TLS settings of the client.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Backoff waits before an attempt is repeated. It fails if ctx ends or the client is closed.
+	Backoff func(ctx context.Context, attempt int) error
+	// Token is empty if the client has none. Otherwise Dial uses TLS.
+	Token string
+	// Name is the name of the application.
+	Name string
+}
+
+// AccessOf returns the Access of a *client.Client. That package sets it, so that it need not export these parts.
+var AccessOf func(client any) Access
+
+// AdminElsewhere is the reason of the gRPC error by which a node names the address of its admin API.
+const AdminElsewhere = "ADMIN_ELSEWHERE"
+
+// AdminAddress returns where to dial if the node at address has named another one for its admin API. It returns "" if
+// named is not an address.
+func AdminAddress(address, named string) string {
+	host, port, err := net.SplitHostPort(named)
+	if err != nil {
+		return ""
+	}
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() { // the same machine, then
+		host, _, _ = net.SplitHostPort(address)
+	}
+	return net.JoinHostPort(host, port)
+}
