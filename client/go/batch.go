@@ -21,6 +21,7 @@ type batch struct {
 	takenBackCost int64  // cost of the records in buf that were taken back
 
 	sentAt time.Time // zero unless the network is far; see pipeline
+	began  time.Time // zero without WithAckFunc
 
 	wasSent     bool // given to a connection at least once
 	resend      bool // refused for the moment: must be sent again
@@ -31,6 +32,7 @@ type batch struct {
 
 	compress bool // a record asks for it
 	whole    bool // all records are stored, or none (PublishAll)
+	placed   bool // a record has a Placement
 	delayed  bool // a record has a delay
 
 	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used

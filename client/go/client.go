@@ -40,6 +40,7 @@ type Client struct {
 	topology  topology
 	failures  failures
 	batches   batches
+	stats     counters
 	limit     atomic.Int64  // the node's limit for a batch, in bytes
 	turn      atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	refusal   atomic.Pointer[refusal]

@@ -207,8 +207,10 @@ func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	ack := Ack{Stream: p.stream.name, Partition: p.partition, Quorum: int(d.Quorum), Voters: int(d.Voters), Duplicate: true}
 	if b.whole {
 		ack.Offset = d.Records[0].Offset
+		p.c.stats.duplicates.Add(uint64(b.count))
 		p.resolveLocked(b, ack, nil)
 	} else {
+		p.c.stats.duplicates.Add(uint64(len(d.Records)))
 		p.removeDuplicatesLocked(b, d, ack)
 	}
 	p.queueCallbacksLocked()

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -67,17 +68,9 @@ type conn struct {
 func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.dialTimeout)
 	defer cancel()
-	nc, err := c.cfg.dial(ctx, address)
+	nc, err := c.open(ctx, address, creds.ProtocolClient)
 	if err != nil {
-		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
-	}
-	plain := nc
-	if nc, err = c.encrypt(ctx, plain, address); err != nil {
-		plain.Close()
-		if ctx.Err() != nil {
-			err = fmt.Errorf("no answer to the TLS handshake: %w", context.Cause(ctx))
-		}
-		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
+		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	cn := &conn{
@@ -105,7 +98,11 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
 	cn.reader.idle = cn.out.writeNow
-	got := func(n int) { cn.received.Add(uint64(n)) }
+	c.stats.connects.Add(1)
+	got := func(n int) {
+		cn.received.Add(uint64(n))
+		c.stats.receivedBytes.Add(uint64(n))
+	}
 	if secure, ok := nc.(*secureConn); ok { // on a narrow link, one TLS record takes seconds
 		secure.below.got = got
 	} else {
@@ -117,6 +114,23 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	return cn, nil
 }
 
+// open returns a byte stream to a node. With TLS, it asks for an application protocol.
+func (c *Client) open(ctx context.Context, address, protocol string) (net.Conn, error) {
+	plain, err := c.cfg.dial(ctx, address)
+	if err != nil {
+		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
+	}
+	nc, err := c.encrypt(ctx, plain, address, protocol)
+	if err != nil {
+		plain.Close()
+		if ctx.Err() != nil {
+			err = fmt.Errorf("no answer to the TLS handshake: %w", context.Cause(ctx))
+		}
+		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
+	}
+	return nc, nil
+}
+
 func (cn *conn) handshake() error {
 	hello := wire.Hello{
 		MinVersion: wire.Version,
@@ -125,7 +139,7 @@ func (cn *conn) handshake() error {
 		Features: wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-			wire.FeatureScattered,
+			wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),

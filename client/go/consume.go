@@ -87,6 +87,7 @@ type cursor struct {
 	scratch []byte // decompressed records, if the records are lent
 	last    Record // that Each has passed to its function
 	failed  bool   // the function has not returned nil for last
+	yielded uint64 // records that Stats does not have yet
 	subject subjects
 	damage  struct { // where the last damage was
 		key    partitionKey
@@ -153,6 +154,7 @@ func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Re
 
 func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield func(Record, error) bool) {
 	c := &s.cursor
+	defer c.count()
 	for {
 		for c.inBatch && c.it.Next(&c.record) {
 			rec := &c.record
@@ -186,18 +188,25 @@ func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield f
 					r.raw = &own
 				}
 			}
-			if !yield(r, nil) {
+			if c.yielded++; !yield(r, nil) {
 				return
 			}
 			if s.closed.Load() {
 				break
 			}
 		}
+		c.count()
 		final, err := c.advance(ctx, left)
 		if err == errCaughtUp || err != nil && (!yield(Record{}, err) || final) {
 			return
 		}
 	}
+}
+
+// count adds to Stats. It runs once for each batch, because all readers of a client share the counter.
+func (c *cursor) count() {
+	c.s.c.stats.received.Add(c.yielded)
+	c.yielded = 0
 }
 
 // Each calls f with every record. It returns the first error of f or of the iteration.

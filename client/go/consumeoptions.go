@@ -33,6 +33,7 @@ type consumeConfig struct {
 	maxInFlight int
 	onDemand    bool
 	joinAll     bool
+	rebalance   rebalanceFuncs
 }
 
 func (s Start) consumer(c *consumeConfig) { c.start = s.at }
@@ -74,6 +75,12 @@ func ExpireAfter(d time.Duration) MemberOption {
 		c.settings.Expire = d
 		c.given |= wire.SettingExpire
 	})
+}
+
+// MoreFilters adds filters to the one that Client.Consumer or Client.Queue gets. A record that matches several of them
+// is delivered once. All members must pass the same filters, in any order.
+func MoreFilters(filters ...string) MemberOption {
+	return memberFunc(func(c *consumeConfig) { c.settings.Filters = append(c.settings.Filters, filters...) })
 }
 
 // JoinAll makes Client.Consumer and Client.Queue wait until the leaders of all partitions have accepted the program. All of them then have
@@ -137,6 +144,7 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	inRange := func(d time.Duration) bool { return d >= 0 && d.Milliseconds() <= math.MaxUint32 }
 	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
+	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
 	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)
 	if kind == wire.KindQueue {
 		check(inRange(s.AckWait), "AckWait: %v is out of range", s.AckWait)

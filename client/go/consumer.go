@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"sync"
@@ -27,6 +28,7 @@ type Consumer struct {
 	reading sync.Mutex // held by the goroutine that iterates
 	records deliveredRecords
 	damage  damage
+	batch   *recordBatch // that EachBatch collects, or has passed to its handler; nil: none
 
 	// The frame that the program reads. The iterating goroutine changes part and turn with the lock of the member.
 	part     *consumerPart // nil: none
@@ -38,27 +40,9 @@ type Consumer struct {
 	// Guarded by the lock of the member.
 	timer       *time.Timer  // commits positions; nil: there are none
 	interrupted *interrupted // in the frame above; nil: none
-}
+	paused      pauses
 
-// consumerPart is what a consumer knows of one partition.
-type consumerPart struct {
-	*memberPart
-	c         *Consumer
-	known     bool     // the fields below are set
-	owned     bool     // the partition belongs to this member
-	recalled  bool     // the node wants it back
-	fenced    bool     // another member may have had it since this one did, so this one begins where the node says
-	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
-	next      uint64   // offset after the last record that the program got
-	finished  uint64   // offset after the last record that the program has finished
-	yielded   uint64   // as next, but without the records that the filter left out after the last one
-	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
-	unsent    uint64   // offset after the last record whose results Forward could not publish
-	received  uint64   // the node accepts positions up to this offset
-	asked     uint64   // the last position in a CONSUMED of this session
-	commits   []uint64 // the positions in CONSUMED frames that are not settled
-	answered  uint64   // how many CONSUMED of this session are settled
-	committed uint64   // the last position that is on stable storage
+	rebalance
 }
 
 // Consumer joins the consumer with this name, and creates it if there is none. It reads the records whose subject matches filter. A new
@@ -92,6 +76,7 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 		return nil, err
 	}
 	out := &Consumer{m: m, manual: cfg.manual}
+	out.rebalanceFuncs, out.reported = cfg.rebalance, make(map[*consumerPart]uint64)
 	if d := cfg.recordTime; d > 0 {
 		out.overtime = func() func() bool {
 			return time.AfterFunc(d, func() {
@@ -135,8 +120,11 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 		}
 	}()
 	for first := true; ctx.Err() == nil; first = false {
-		var final bool
-		var err error
+		final, err := false, c.reportChanges(ctx)
+		if err != nil {
+			yield(Record{}, err)
+			return
+		}
 		if processing = first && c.resume(&r); !processing {
 			processing, final, err = c.advance(ctx, &r)
 		}
@@ -183,6 +171,7 @@ func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
 	if c.overtime != nil {
 		defer c.overtime()()
 	}
+	c.m.c.stats.received.Add(1)
 	return yield(r, nil)
 }
 
@@ -200,24 +189,31 @@ func (c *Consumer) Each(ctx context.Context, f func(Record) error) (failed error
 	return failed
 }
 
-// nextFrame ends the current frame and waits for the next one.
+// nextFrame ends the current frame and waits for the next one. It returns without a frame if assignments have changed.
 func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 	m := c.m
 	for {
 		m.mu.Lock()
 		c.endFrameLocked()
-		if len(m.queue) > 0 {
-			d := m.takeLocked()
-			if d.err == nil {
-				c.beginFrameLocked(d)
-			}
-			m.mu.Unlock()
-			return false, d.err
+		c.parkLocked()
+		if m.err != nil && len(c.reported) > 0 {
+			c.changed.Store(true)
 		}
-		err := m.err
+		wait := false
+		switch {
+		case c.changed.Load():
+		case len(m.queue) == 0:
+			final, wait, err = m.err != nil, m.err == nil, m.err
+		case m.queue[0].err == nil:
+			c.beginFrameLocked(m.takeLocked())
+		case c.batch != nil && len(c.batch.records) > 0:
+			err = errBatchEnds // the error stays in the queue, because the handler may fail
+		default:
+			err = m.takeLocked().err
+		}
 		m.mu.Unlock()
-		if err != nil {
-			return true, err
+		if !wait {
+			return final, err
 		}
 		select {
 		case <-m.wake:
@@ -235,6 +231,7 @@ func (c *Consumer) beginFrameLocked(d delivered) {
 	c.finished.Store(p.finished)
 	c.void.Store(false)
 	c.records.begin(d, max(p.next, d.header.First))
+	c.batch.keepFrame(d)
 	c.commitSoonLocked()
 }
 
@@ -251,7 +248,7 @@ func (c *Consumer) endFrameLocked() {
 		if !c.void.Load() {
 			next = max(next, d.header.Next) // the filter may have left out the last records
 		}
-		if p.next = max(p.next, next); !c.manual {
+		if p.next = max(p.next, next); !c.manual && !c.batch.has(p) {
 			p.finished = p.next
 		}
 	}
@@ -296,7 +293,14 @@ func notHeld(format string, args ...any) error {
 // Close commits the records that are finished, unless the consumer has ManualCommit, and leaves the consumer. Other members take over the partitions
 // at once. The iteration ends with ErrSubscriptionClosed. An error means that the last commit may not be stored, so that some records
 // come again.
-func (c *Consumer) Close() error { return c.m.close() }
+//
+// Close first calls the function of OnRevoked, unless an iteration is running, and also returns its error.
+func (c *Consumer) Close() error {
+	if err := c.revokeAll(); err != nil {
+		return errors.Join(err, c.m.close())
+	}
+	return c.m.close()
+}
 
 // flushLocked sends what Close must store.
 func (c *Consumer) flushLocked() {
@@ -306,140 +310,4 @@ func (c *Consumer) flushLocked() {
 	if !c.manual {
 		c.commitLocked()
 	}
-}
-
-// progressLocked returns how far the program is: the offsets after the last record that it got, and after the last one that it has finished.
-func (p *consumerPart) progressLocked() (next, finished uint64) {
-	next, finished = p.next, p.finished
-	if p.c.part == p && p.c.turn == p.turn {
-		next, finished = max(next, p.c.next.Load()), max(finished, p.c.finished.Load())
-	}
-	if finished >= p.yieldedLocked() { // the filter has left out the rest
-		finished = max(finished, p.next)
-	}
-	return next, finished
-}
-
-// yieldedLocked returns the offset after the last record that the program got.
-func (p *consumerPart) yieldedLocked() uint64 {
-	if next := p.c.next.Load(); p.c.part == p && p.c.turn == p.turn && next > p.next {
-		return next
-	}
-	return p.yielded
-}
-
-// fenceLocked notes that the member has lost its place. The records that are not committed come again.
-func (p *consumerPart) fenceLocked() {
-	if yielded := p.yieldedLocked(); yielded > p.committed {
-		p.dropped = yielded
-	}
-	p.next, p.finished, p.yielded = p.committed, p.committed, p.committed
-	p.fenced = true
-	p.turn++
-}
-
-// commitLocked sends the position if there is a new one.
-func (p *consumerPart) commitLocked() {
-	_, finished := p.progressLocked()
-	to := min(finished, p.received)
-	if !p.owned || to <= p.asked {
-		return
-	}
-	p.session.consumedLocked(wire.Consumed{Offset: p.asked, Count: to - p.asked, Outcome: wire.OutcomeDone})
-	p.asked = to
-	p.commits = append(p.commits, to)
-}
-
-// releaseLocked returns the partition if the node wants it back and the program has finished all records that it got.
-func (p *consumerPart) releaseLocked() {
-	if next, finished := p.progressLocked(); !p.recalled || finished < next {
-		return
-	}
-	p.commitLocked()
-	p.owned, p.recalled, p.fenced = false, false, true
-	p.session.cn.out.add(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.session.corr))
-	p.session.cn.out.writeSoon()
-}
-
-func (p *consumerPart) ask(*wire.Consume) {}
-
-func (p *consumerPart) joined(s *memberSession) {
-	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition
-		p.fenceLocked()
-	}
-}
-
-func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {
-	s.consumedLocked(c)
-	p.commits = append(p.commits, p.asked)
-}
-
-func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
-	switch {
-	case o.Change == wire.OwnershipGranted && !p.owned:
-		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the program continues where it was
-			p.next, p.finished, p.yielded = o.Offset, o.Offset, o.Offset
-			if p.known {
-				p.turn++
-			}
-		}
-		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
-		p.known, p.owned, p.fenced = true, true, false
-		p.received, _ = p.progressLocked()
-		p.asked, p.committed = o.Offset, o.Offset
-		p.commitLocked()
-		p.m.changedLocked()
-		return nil
-	case o.Change == wire.OwnershipLost && !p.owned:
-		p.fenceLocked()
-		p.m.changedLocked()
-		return nil
-	case o.Change == wire.OwnershipRecalled && p.owned:
-		p.recalled = true
-		p.stopLocked()
-		s.dropLocked()
-		p.releaseLocked()
-		return nil
-	}
-	return protocolError("OWNERSHIP %d of a partition that the member has: %t", o.Change, p.owned)
-}
-
-// stopLocked keeps the program from getting the rest of the frame that it reads.
-func (p *consumerPart) stopLocked() {
-	if p.c.part == p {
-		p.c.void.Store(true)
-	}
-}
-
-func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, error) {
-	d := new(delivered)
-	var err error
-	if d.runs, err = d.header.Decode(f.Body); err != nil {
-		return nil, err
-	}
-	if !p.owned || p.recalled {
-		return nil, protocolError("RECORDS of a partition that the member does not have")
-	}
-	p.received = max(p.received, d.header.Next)
-	if next, _ := p.progressLocked(); d.header.Next <= next { // the program got them on an earlier session
-		return nil, nil
-	}
-	return d, nil
-}
-
-func (p *consumerPart) settled(_ *memberSession, count uint64) {
-	n := count - p.answered
-	p.committed = max(p.committed, p.commits[n-1])
-	p.commits, p.answered = p.commits[n:], count
-}
-
-// refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
-func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(true) }
-
-func (p *consumerPart) left(s *memberSession, fenced bool) {
-	p.stopLocked()
-	if fenced || s.ready && !p.owned { // the node may have granted the partition, and would then take the member for its last holder
-		p.fenceLocked()
-	}
-	p.owned, p.recalled, p.commits = false, false, nil
 }

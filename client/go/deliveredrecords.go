@@ -80,6 +80,10 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 				return false, c.damaged(err)
 			}
 			c.batches = c.batches[len(c.batch.Bytes):]
+			if end := c.base + uint64(c.batch.Span); end <= c.from {
+				c.base = end
+				continue
+			}
 			raw, err := c.batch.Raw(nil)
 			if err != nil {
 				first := c.base

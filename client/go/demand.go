@@ -81,6 +81,12 @@ func (q *Queue) stopWanting(n int) {
 			p.askForLocked(0)
 		}
 	}
+	q.returnAllLocked()
+}
+
+// returnAllLocked hands back all records that the application has not taken. The caller also holds taking.
+func (q *Queue) returnAllLocked() {
+	m := q.m
 	if q.open {
 		q.returnLocked(&q.records)
 		q.open, q.left = false, 0
@@ -106,7 +112,7 @@ func (q *Queue) askLocked() {
 		missing -= q.m.queue[i].count
 	}
 	sessions := q.m.sessionsLocked()
-	if missing <= 0 || len(sessions) == 0 {
+	if missing <= 0 || q.paused || len(sessions) == 0 {
 		return
 	}
 	share := (missing + len(sessions) - 1) / len(sessions)
@@ -127,7 +133,8 @@ func (p *queuePart) askForLocked(n int) {
 	p.asked += n
 }
 
-// demandedLocked handles a frame with records of a queue with OnDemand. It returns nothing if the program does not wait for them any more.
+// demandedLocked handles a frame of a queue that has OnDemand or is paused. If the application does not wait for the
+// records, it hands them back and returns nothing.
 func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, error) {
 	for runs := d.runs; len(runs) > 0; {
 		run, rest, err := wire.NextRun(runs)
@@ -141,7 +148,7 @@ func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, 
 		}
 	}
 	p.asked = max(0, p.asked-d.count)
-	if p.q.wanted > 0 {
+	if p.q.wanted > 0 && !p.q.paused {
 		return d, nil
 	}
 	late := deliveredRecords{}

@@ -21,6 +21,7 @@
 //
 // Records with the same key stay in order. Records without a key stay in order if they have the same subject. If the stream gets more
 // partitions, this order is interrupted once, because the later records of a key may go to another partition.
+// Message.Partition names a partition, or spreads records over all of them.
 //
 // To publish a message again after the program was restarted, give it an ID. The cluster then stores it once:
 //
@@ -66,6 +67,9 @@
 //
 // Both deliver each record at least once. After a crash or a new leader, some records come again. If a program turns records
 // into other records, Delivery.Forward and Consumer.Forward store each of these once. Message.Delay has queues deliver a record later.
+//
+// Consumer.EachBatch reads in batches. A member can Pause, ask for its Lag, and pass MoreFilters, OnAssigned and
+// OnRevoked. Package admin creates, changes and pauses consumers without joining them.
 //
 // # Key-value stores
 //

@@ -42,6 +42,10 @@ func (c *Consumer) resume(r *Record) bool {
 		c.m.changedLocked()
 		return false
 	}
+	if c.paused.has(c.part) {
+		c.part.rewindLocked(last.Offset, []delivered{c.records.d})
+		return false
+	}
 	*r = last.Record
 	return true
 }

@@ -36,6 +36,7 @@ var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too o
 type KV struct {
 	c       *Client
 	name    string
+	marks   bool                   // see MarkCaughtUp
 	checked atomic.Pointer[stream] // the stream that is known to keep the newest records of each key
 }
 
@@ -48,6 +49,9 @@ type KVEntry struct {
 	Deleted  bool // the key was deleted, and has no value
 
 	Partition uint32 // the partition that stores this entry
+
+	// CaughtUp marks the end of the current values in a watch; see KV.MarkCaughtUp. The other fields are then empty.
+	CaughtUp bool
 }
 
 // KV returns the key-value store in the stream with this name. It asks no node. Create the stream with CreateStream and KeepLatest, which
@@ -374,6 +378,8 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 //
 // An empty slice of keys is the same as none, and matches all keys. For a list that may be empty, use WatchKeys.
 //
+// To learn where the current values end, use MarkCaughtUp.
+//
 // If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later.
 //
 // The errors are those of Subscription.All. If one comes before the present values, it is the last.
@@ -383,6 +389,12 @@ func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, erro
 	}
 	return kv.watch(ctx, func(r *Record) bool { return len(r.Key) > 0 })
 }
+
+// MarkCaughtUp returns the same bucket, but its Watch and WatchKeys yield one entry with CaughtUp between the current
+// values and the changes. They do so also if the bucket is empty.
+//
+//	for e, err := range users.MarkCaughtUp().Watch(ctx) { … }
+func (kv *KV) MarkCaughtUp() *KV { return &KV{c: kv.c, name: kv.name, marks: true} }
 
 // WatchKeys is Watch for exactly these keys. Without keys it yields no entry.
 func (kv *KV) WatchKeys(ctx context.Context, keys []string) iter.Seq2[KVEntry, error] {
@@ -411,6 +423,9 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 			if !yield(present[key], nil) {
 				return
 			}
+		}
+		if kv.marks && !yield(KVEntry{CaughtUp: true}, nil) {
+			return
 		}
 		for changes(ctx, sub, order, expiring, yield) {
 			if deletion, ok := expiring.take(ctx, kv); ok && !yield(deletion, nil) {

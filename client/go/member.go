@@ -31,7 +31,6 @@ const (
 // again after a lost connection or a new leader. Consumer and Queue build on it.
 type member struct {
 	c           *Client
-	filter      string
 	window      int64
 	room        link.Room // nil: the window does not grow
 	held        held
@@ -62,16 +61,18 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	if err := wire.ValidConsumerName(name); err != nil {
 		return nil, publicError(err)
 	}
-	if err := wire.ValidFilter(filter); err != nil {
-		return nil, publicError(err)
+	filters := slices.Compact(slices.Sorted(slices.Values(append(cfg.settings.Filters, filter))))
+	for _, f := range filters {
+		if err := wire.ValidFilter(f); err != nil {
+			return nil, publicError(err)
+		}
 	}
+	cfg.settings.Kind, cfg.settings.Filters = kind, filters
 	if err := cfg.validate(kind); err != nil {
 		return nil, err
 	}
-	cfg.settings.Kind, cfg.settings.Filters = kind, []string{filter}
 	return &member{
 		c:       c,
-		filter:  filter,
 		window:  int64(cfg.window),
 		room:    roomFor(ctx, cfg.fixed),
 		held:    held{link.MemoryOf(ctx)},
@@ -113,16 +114,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		c.wg.Go(c.followStreams)
 	}
 	c.mu.Unlock()
-	for attempt := 0; ; attempt++ {
-		top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: m.filter})
-		if err == nil {
-			m.joinNew(top, start)
-			break
-		}
-		if errors.Is(err, ErrUnknownStream) {
-			break // no stream matches yet
-		}
-		if err = c.retry(ctx, attempt, false, err); err != nil {
+	for _, filter := range m.ask.Config.Filters {
+		if err := m.joinMatching(ctx, filter, start); err != nil {
 			m.end(err)
 			return err
 		}
@@ -134,7 +127,9 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	for _, top := range late {
 		m.joinNew(top, wire.Start{From: wire.FromFirst})
 	}
-	c.watchStreams(ctx, m.filter)
+	for _, filter := range m.ask.Config.Filters {
+		c.watchStreams(ctx, filter)
+	}
 	for {
 		m.mu.Lock()
 		ready, changed, err := m.readyLocked(), m.changed, m.err
@@ -159,6 +154,24 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		}
 	}
 }
+
+// joinMatching joins the partitions of the streams that a filter matches now. There may be none.
+func (m *member) joinMatching(ctx context.Context, filter string, start wire.Start) error {
+	for attempt := 0; ; attempt++ {
+		top, err := m.c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
+		if err == nil {
+			m.joinNew(top, start)
+		}
+		if err == nil || errors.Is(err, ErrUnknownStream) {
+			return nil
+		}
+		if err = m.c.retry(ctx, attempt, false, err); err != nil {
+			return err
+		}
+	}
+}
+
+func (m *member) hasFilter(filter string) bool { return slices.Contains(m.ask.Config.Filters, filter) }
 
 // readyLocked reports whether join may return.
 func (m *member) readyLocked() bool {
@@ -192,8 +205,9 @@ func (c *Client) followStreams() {
 			case <-m.done:
 				return true
 			default:
-				filters[m.filter] = append(filters[m.filter], m)
-				watched[m.filter] = c.watches[m.filter] != nil
+				for _, f := range m.ask.Config.Filters {
+					filters[f], watched[f] = append(filters[f], m), c.watches[f] != nil
+				}
 				return false
 			}
 		})

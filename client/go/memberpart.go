@@ -22,7 +22,8 @@ type memberPart struct {
 	gone    bool // the partition does not exist any more
 }
 
-func (p *memberPart) String() string { return fmt.Sprintf("%s/%d", p.stream.name, p.number) }
+func (p *memberPart) id() PartitionID { return PartitionID{p.stream.name, p.number} }
+func (p *memberPart) String() string  { return p.id().String() }
 
 // partKind is what a consumer or a queue knows of one partition. All methods are called with the lock of the member.
 type partKind interface {

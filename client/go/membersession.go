@@ -25,6 +25,7 @@ type memberSession struct {
 	sent       uint64 // how many CONSUMED were sent
 	answered   uint64 // how many of them were settled
 	gauge      link.Gauge
+	parked     []delivered // frames of a paused partition; they come before those in member.queue
 }
 
 func (p *memberPart) openOn(cn *conn) error {
@@ -306,8 +307,23 @@ func (s *memberSession) restartLocked(fenced bool) {
 	}
 }
 
+// requeueLocked puts frames that were read before at the front of the queue, and the parked frames after them.
+func (s *memberSession) requeueLocked(frames ...delivered) {
+	if len(frames)+len(s.parked) == 0 {
+		return
+	}
+	m := s.p.m
+	m.queue, s.parked = slices.Concat(frames, s.parked, m.queue), nil
+	for i := range frames { // their first reading has given the credit, and the application may have kept records
+		d := &m.queue[i]
+		d.buf, d.size, d.cost = nil, 0, 0
+	}
+	m.signalLocked()
+}
+
 // dropLocked removes the session's frames from the queue.
 func (s *memberSession) dropLocked() {
+	s.requeueLocked()
 	s.p.m.queue = slices.DeleteFunc(s.p.m.queue, func(d delivered) bool {
 		if d.session != s || d.err != nil {
 			return false

@@ -39,6 +39,9 @@ type Message struct {
 
 	// Compress has the client compress the batch of this record, as WithCompression does for all batches.
 	Compress bool
+
+	// Partition is ToPartition(n) or Spread(). By default the Key chooses the partition, or without one the Subject.
+	Partition Placement
 }
 
 // addTimes gives the message the headers for its TTL and its Delay.
@@ -110,6 +113,20 @@ type Record struct {
 	raw      *wire.Record // has the headers; nil if there are none or if the record is a clone
 	own      []Header     // the headers of a clone
 }
+
+// NewRecord returns a record with the subject, key, value, headers and time of m, to test a handler without a node.
+// Stored returns the same time as Time. The caller can set the other fields, such as Offset. For the handler of a queue,
+// use Delivery{Record: NewRecord(m)}, whose Ack, Nak, Extend and Reject do nothing.
+func NewRecord(m Message) Record {
+	if m.Time.IsZero() {
+		m.Time = time.Now()
+	}
+	ms := m.Time.UnixMilli()
+	return Record{Subject: m.Subject, Key: m.Key, Value: m.Value, own: m.Headers, time: ms, stored: ms}.Clone()
+}
+
+// PartitionID returns the stream and the partition of the record.
+func (r Record) PartitionID() PartitionID { return PartitionID{r.Stream, r.Partition} }
 
 // Time returns the time that the publisher gave the record, in milliseconds. For a time outside the years 1 to 9999,
 // it returns the nearest one within them.

@@ -118,6 +118,11 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			err = to.err
 		case t != nil && t.alone():
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // the condition was meant for that stream
+		case b.placed && (to.stream.compacted.Load() || len(*to.stream.producers.Load()) != len(*m.p.stream.producers.Load())):
+			err = unknownStream("stream %s was deleted", m.p.stream.name) // so was the partition number
+		case b.placed:
+			msg.Partition = ToPartition(m.p.partition)
+			err = (*to.stream.producers.Load())[m.p.partition].append(msg, t, cost, done.wait, done.call)
 		default:
 			var p *producer
 			if p, err = to.stream.producer(msg.Subject, msg.Key); err == nil {
@@ -141,6 +146,7 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 // fail reports the failure of a record that is in no batch.
 func (c *Client) fail(done completion, cost int64, err error) {
 	c.budget.release(cost)
+	c.stats.failed.Add(1)
 	if done.wait != nil {
 		done.wait.ack, done.wait.err = Ack{}, err
 		done.wait.done <- struct{}{}

@@ -67,6 +67,7 @@ type config struct {
 	closeTimeout    time.Duration
 	logger          *slog.Logger
 	state           func(State, error)
+	acked           func(AckedBatch)
 	contextHeaders  func(context.Context) []Header
 }
 

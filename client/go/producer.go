@@ -136,6 +136,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
 	b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
+	b.placed = b.placed || m.Partition != Placement{}
 	if w != nil {
 		w.producer.Store(p)
 		w.batch, w.cost = b, cost
@@ -212,7 +213,9 @@ func (p *producer) beginLocked(cost int) {
 		p.lastNumber++
 		p.open.number = p.lastNumber
 	}
-	p.began = p.clock
+	if p.began = p.clock; p.c.cfg.acked != nil {
+		p.open.began = time.Now()
+	}
 	limit := p.c.cfg.maxBatchBytes
 	most := int(p.c.limit.Load())
 	if cost+64 > limit { // a large record gets a batch of its own
@@ -285,6 +288,9 @@ func (p *producer) sendLocked() (queued bool) {
 		if n := int64(b.size()); n > s.cn.largest.Load() {
 			s.cn.largest.Store(n)
 		}
+		if b.wasSent {
+			p.c.stats.retries.Add(1)
+		}
 		b.wasSent, b.resend = true, false
 		p.pipeline.sent(s.cn, b)
 		if conditions == nil {
@@ -338,6 +344,7 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	b.finished = true
 	p.c.budget.release(b.cost)
 	if err != nil {
+		p.c.stats.failed.Add(uint64(b.count))
 		if n := int(b.count) - len(b.waits); n > 0 && !(b.whole && len(b.waits) > 0) {
 			p.c.failures.add(err, uint64(n))
 		}
@@ -465,6 +472,7 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 		done += uint64(b.count)
 		p.expected = max(p.expected, b.first+uint64(b.count))
 		p.answeredLocked(s, b)
+		p.countAckedLocked(b)
 		p.resolveLocked(b, ack, nil)
 	}
 	p.epoch = max(p.epoch, a.Epoch)

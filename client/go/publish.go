@@ -80,15 +80,7 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		r, err := c.route(ctx, m.Subject)
-		if err != nil {
-			return err
-		}
-		key := m.Key
-		if len(key) == 0 {
-			key = r.key // gives the same partition as the subject, without a conversion
-		}
-		p, err := r.stream.producer(m.Subject, key)
+		p, err := c.producerOf(ctx, m, t)
 		if err != nil {
 			return err
 		}
@@ -108,6 +100,20 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 			return err
 		}
 	}
+}
+
+// producerOf returns the producer of the partition that gets a message. t may be nil.
+func (c *Client) producerOf(ctx context.Context, m *Message, t *terms) (*producer, error) {
+	r, err := c.route(ctx, m.Subject)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Partition != Placement{}:
+		return c.placed(ctx, r.stream, m, t)
+	case len(m.Key) == 0:
+		return r.stream.producer(m.Subject, r.key) // gives the same partition as the subject, without a conversion
+	}
+	return r.stream.producer(m.Subject, m.Key)
 }
 
 // producer returns the producer of the partition to which a record belongs. It uses the subject if the key is empty.

@@ -11,11 +11,11 @@ import (
 )
 
 // PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or none.
-// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key, or if the stream has
+// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key or Partition, or if the stream has
 // one partition. The Ack is that of the first message, and the others have the next offsets.
 //
 // If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of the earlier record with
-// the first such ID. So an ID in the first message makes the call safe to repeat.
+// the first such ID. So an ID in the first message makes the call safe to repeat. With Spread, only that ID chooses the partition.
 //
 // Errors: those of Publish; ErrTooLarge; ErrMalformed if the messages belong to different partitions, or two of them have the same ID;
 // ErrUnknownStream if the stream is deleted meanwhile.
@@ -59,7 +59,7 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		cost += c.cost(m)
 	}
 	for ctx.Err() == nil {
-		p, err := c.producerOfAll(ctx, messages)
+		p, err := c.producerOfAll(ctx, messages, &condition.terms)
 		if err == nil {
 			err = c.budget.acquire(ctx, cost, int64(len(messages)))
 		}
@@ -77,26 +77,24 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 }
 
 // producerOfAll returns the producer of the partition to which all messages belong.
-func (c *Client) producerOfAll(ctx context.Context, messages []Message) (all *producer, err error) {
-	for i := range messages {
+func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms) (*producer, error) {
+	first := &messages[0]
+	p, err := c.producerOf(ctx, first, t)
+	for i := 1; i < len(messages) && err == nil; i++ {
 		m := &messages[i]
-		r, err := c.route(ctx, m.Subject)
-		if err != nil {
-			return nil, err
+		var r *route
+		if r, err = c.route(ctx, m.Subject); err != nil {
+			break
 		}
-		p, err := r.stream.producer(m.Subject, m.Key)
-		if err != nil {
-			return nil, err
+		// Two keys may share a partition by chance, which would let a wrong application pass its tests.
+		together := m.Partition.named || len(*r.stream.producers.Load()) == 1 ||
+			bytes.Equal(m.Key, first.Key) && (len(m.Key) > 0 || m.Partition.spread || m.Subject == first.Subject)
+		if r.stream != p.stream || m.Partition != first.Partition || !together {
+			err = &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d may belong to another partition than those "+
+				"before it: PublishAll needs messages of one stream with the same Key or Partition", i)}
 		}
-		// Two keys may share a partition by chance, which would let a wrong program pass its tests.
-		together := bytes.Equal(m.Key, messages[0].Key) && (len(m.Key) > 0 || m.Subject == messages[0].Subject) || len(*r.stream.producers.Load()) == 1
-		if all != nil && p != all || !together {
-			return nil, &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
-				"message %d may belong to another partition than those before it: PublishAll needs messages of one stream with the same Key", i)}
-		}
-		all = p
 	}
-	return all, nil
+	return p, err
 }
 
 // appendAll queues the messages as one batch. t has the condition of the batch.

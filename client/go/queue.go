@@ -45,7 +45,8 @@ type Queue struct {
 	limit   int           // how many records of each partition the program may have at present
 	taken   int           // records since the time since
 	since   time.Time
-	waiting int         // goroutines that wait for a record
+	waiting int // goroutines that wait for a record
+	paused  bool
 	idle    bool        // the client has given records back, and the program has not asked for one since
 	late    int         // answers since the last Flush that the nodes refused, or that may not be stored
 	timer   *time.Timer // gives back records that wait too long; nil: there are none
@@ -213,6 +214,7 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 				p.held++
 				p.keyed = p.keyed || len(d.Key) > 0
 				q.taken++
+				m.c.stats.received.Add(1)
 				if q.onDemand {
 					q.wanted--
 				}
@@ -449,7 +451,9 @@ func (p *queuePart) ask(q *wire.Consume) {
 func (p *queuePart) joined(*memberSession) {
 	p.answered, p.repeated, p.limited = 0, 0, false
 	p.sendAgainLocked()
-	if p.q.onDemand {
+	if p.q.paused {
+		p.askForLocked(0)
+	} else if p.q.onDemand {
 		p.q.askLocked()
 	}
 }
@@ -470,7 +474,7 @@ func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) 
 		return nil, err
 	}
 	d := &delivered{header: h.Records, runs: runs, deliveries: h.Deliveries}
-	if p.q.onDemand {
+	if p.q.onDemand || p.q.paused {
 		return p.demandedLocked(s, d)
 	}
 	p.q.returnSoonLocked()

@@ -70,25 +70,25 @@ func (c *config) proof() (p proof, err error) {
 func (p *proof) encrypts() bool { return p.certs != nil || p.token != nil || p.tls != nil }
 
 // configFor returns the TLS configuration for a connection to host.
-func (p *proof) configFor(host string) *tls.Config {
+func (p *proof) configFor(host, protocol string) *tls.Config {
 	switch {
 	case p.certs != nil:
-		return p.certs.ClientConfig(host, creds.ProtocolClient)
+		return p.certs.ClientConfig(host, protocol)
 	case p.tls == nil:
-		return p.token.ClientConfig(host, creds.ProtocolClient)
+		return p.token.ClientConfig(host, protocol)
 	}
 	t := p.tls.Clone()
 	if t.ServerName == "" {
 		t.ServerName = host
 	}
-	if len(t.NextProtos) == 0 {
-		t.NextProtos = []string{creds.ProtocolClient}
+	if len(t.NextProtos) == 0 || protocol != creds.ProtocolClient {
+		t.NextProtos = []string{protocol}
 	}
 	return t
 }
 
 // encrypt begins TLS on a connection to address.
-func (c *Client) encrypt(ctx context.Context, nc net.Conn, address string) (net.Conn, error) {
+func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol string) (net.Conn, error) {
 	p := &c.proof
 	if !p.encrypts() {
 		return nc, nil
@@ -103,7 +103,7 @@ func (c *Client) encrypt(ctx context.Context, nc net.Conn, address string) (net.
 		host = address // a custom dialer may have addresses of its own
 	}
 	below := &recordConn{Conn: nc, greeting: make([]byte, 0, greetingBytes)}
-	t := tls.Client(below, p.configFor(host))
+	t := tls.Client(below, p.configFor(host, protocol))
 	if err := t.HandshakeContext(ctx); err != nil {
 		return nil, p.explain(err, below.greeting)
 	}

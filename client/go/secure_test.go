@@ -370,7 +370,7 @@ func TestRecordsGathered(t *testing.T) {
 	counting := &writeCounter{Conn: ours}
 	received := async(func() (int64, error) { return io.Copy(io.Discard, theirs) })
 	c := &Client{cfg: defaults(), proof: proof{tls: &tls.Config{InsecureSkipVerify: true}}}
-	nc, err := c.encrypt(context.Background(), counting, "a:1")
+	nc, err := c.encrypt(context.Background(), counting, "a:1", creds.ProtocolClient)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func (c *Client) watchStreams(ctx context.Context, filter string) {
 	c.mu.Lock()
 	needed := false
 	for m := range c.members {
-		needed = needed || m.filter == filter
+		needed = needed || m.hasFilter(filter)
 	}
 	if !needed || c.watches[filter] != nil {
 		c.mu.Unlock()
@@ -113,7 +113,7 @@ func (c *Client) joinNew(filter string, top *wire.Topology) {
 	c.mu.Lock()
 	var members []*member
 	for m := range c.members {
-		if m.filter == filter {
+		if m.hasFilter(filter) {
 			members = append(members, m)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"sync"
@@ -54,6 +55,8 @@ type stream struct {
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
 	scattered atomic.Bool // a node has said that keys may be in any partition
+	compacted atomic.Bool
+	spread    atomic.Uint64 // counts messages with Spread, from a random number
 
 	mu         sync.Mutex
 	mapVersion uint64
@@ -104,12 +107,16 @@ func (t *topology) learn(top *wire.Topology) {
 				t.forgetLocked(old.id)
 			}
 			st = &stream{id: info.ID, name: info.Name, filters: info.Subjects, drained: make(chan struct{})}
+			st.spread.Store(rand.Uint64N(wire.MaxPartitions))
 			t.streams[info.ID] = st
 			t.names[info.Name] = st
 		}
 		st.filters = withFilters(st.filters, info.Subjects)
 		if info.Bits&wire.StreamScattered != 0 {
 			st.scattered.Store(true)
+		}
+		if info.Bits&wire.StreamCompacted != 0 {
+			st.compacted.Store(true)
 		}
 		st.maxAge.Store(int64(info.Retention.MaxAge))
 		st.created.Store(max(st.created.Load(), int64(info.Created)))

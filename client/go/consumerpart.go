@@ -1,0 +1,205 @@
+package client
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// consumerPart is what a consumer knows of one partition.
+type consumerPart struct {
+	*memberPart
+	c         *Consumer
+	known     bool     // the fields below are set
+	owned     bool     // the partition belongs to this member
+	recalled  bool     // the node wants it back
+	fenced    bool     // another member may have had it since this one did, so this one begins where the node says
+	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
+	next      uint64   // offset after the last record that the program got
+	finished  uint64   // offset after the last record that the program has finished
+	yielded   uint64   // as next, but without the records that the filter left out after the last one
+	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
+	unsent    uint64   // offset after the last record whose results Forward could not publish
+	received  uint64   // the node accepts positions up to this offset
+	asked     uint64   // the last position in a CONSUMED of this session
+	commits   []uint64 // the positions in CONSUMED frames that are not settled
+	answered  uint64   // how many CONSUMED of this session are settled
+	committed uint64   // the last position that is on stable storage
+
+	expiry *time.Timer // see expireLocked
+}
+
+// progressLocked returns how far the program is: the offsets after the last record that it got, and after the last one that it has finished.
+func (p *consumerPart) progressLocked() (next, finished uint64) {
+	next, finished = p.next, p.finished
+	if p.c.part == p && p.c.turn == p.turn {
+		next, finished = max(next, p.c.next.Load()), max(finished, p.c.finished.Load())
+	}
+	if finished >= p.yieldedLocked() { // the filter has left out the rest
+		finished = max(finished, p.next)
+	}
+	return next, finished
+}
+
+// yieldedLocked returns the offset after the last record that the program got.
+func (p *consumerPart) yieldedLocked() uint64 {
+	if next := p.c.next.Load(); p.c.part == p && p.c.turn == p.turn && next > p.next {
+		return next
+	}
+	return p.yielded
+}
+
+// fenceLocked notes that the member has lost its place. The records that are not committed come again.
+func (p *consumerPart) fenceLocked() {
+	if yielded := p.yieldedLocked(); yielded > p.committed {
+		p.dropped = yielded
+	}
+	p.next, p.finished, p.yielded = p.committed, p.committed, p.committed
+	p.fenced = true
+	p.turn++
+	p.c.noteChangeLocked()
+}
+
+// commitLocked sends the position if there is a new one.
+func (p *consumerPart) commitLocked() {
+	_, finished := p.progressLocked()
+	to := min(finished, p.received)
+	if !p.owned || to <= p.asked {
+		return
+	}
+	p.session.consumedLocked(wire.Consumed{Offset: p.asked, Count: to - p.asked, Outcome: wire.OutcomeDone})
+	p.asked = to
+	p.commits = append(p.commits, to)
+}
+
+// releaseLocked returns the partition if the node wants it back and the program has finished all records that it got.
+func (p *consumerPart) releaseLocked() {
+	_, awaitsCallback := p.c.reported[p]
+	if next, finished := p.progressLocked(); p.recalled && finished >= next && !awaitsCallback {
+		p.returnLocked()
+	}
+}
+
+// returnLocked returns a partition that the node wants back.
+func (p *consumerPart) returnLocked() {
+	p.commitLocked()
+	p.owned, p.recalled, p.fenced = false, false, true
+	p.session.cn.out.add(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.session.corr))
+	p.session.cn.out.writeSoon()
+}
+
+func (p *consumerPart) ask(*wire.Consume) {}
+
+func (p *consumerPart) joined(s *memberSession) {
+	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition
+		p.fenceLocked()
+	}
+}
+
+func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {
+	s.consumedLocked(c)
+	p.commits = append(p.commits, p.asked)
+}
+
+func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
+	switch {
+	case o.Change == wire.OwnershipGranted && !p.owned:
+		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the program continues where it was
+			p.next, p.finished, p.yielded = o.Offset, o.Offset, o.Offset
+			if p.known {
+				p.turn++
+			}
+		}
+		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
+		p.known, p.owned, p.fenced = true, true, false
+		p.received, _ = p.progressLocked()
+		p.asked, p.committed = o.Offset, o.Offset
+		p.expiry = nil
+		p.commitLocked()
+		p.m.changedLocked()
+		p.c.noteChangeLocked()
+		return nil
+	case o.Change == wire.OwnershipLost && !p.owned:
+		p.fenceLocked()
+		p.m.changedLocked()
+		return nil
+	case o.Change == wire.OwnershipRecalled && p.owned:
+		p.recalled = true
+		p.stopLocked()
+		s.dropLocked()
+		if p.c.noteChangeLocked(); p.c.revoked == nil && p.c.reported[p] == p.turn {
+			delete(p.c.reported, p)
+		}
+		p.releaseLocked()
+		return nil
+	}
+	return protocolError("OWNERSHIP %d of a partition that the member has: %t", o.Change, p.owned)
+}
+
+// stopLocked keeps the program from getting the rest of the frame that it reads.
+func (p *consumerPart) stopLocked() {
+	if p.c.part == p {
+		p.c.void.Store(true)
+	}
+}
+
+func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, error) {
+	d := new(delivered)
+	var err error
+	if d.runs, err = d.header.Decode(f.Body); err != nil {
+		return nil, err
+	}
+	if !p.owned || p.recalled {
+		return nil, protocolError("RECORDS of a partition that the member does not have")
+	}
+	p.received = max(p.received, d.header.Next)
+	if next, _ := p.progressLocked(); d.header.Next <= next { // the program got them on an earlier session
+		return nil, nil
+	}
+	return d, nil
+}
+
+func (p *consumerPart) settled(_ *memberSession, count uint64) {
+	n := count - p.answered
+	p.committed = max(p.committed, p.commits[n-1])
+	p.commits, p.answered = p.commits[n:], count
+}
+
+// refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
+func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(true) }
+
+func (p *consumerPart) left(s *memberSession, fenced bool) {
+	p.stopLocked()
+	if fenced || s.ready && !p.owned { // the node may have granted the partition, and would then take the member for its last holder
+		p.fenceLocked()
+	}
+	p.owned, p.recalled, p.commits = false, false, nil
+	p.expireLocked()
+	p.c.noteChangeLocked()
+}
+
+// readsLocked reports whether the application may get more records of the partition.
+func (p *consumerPart) readsLocked() bool { return p.owned && !p.recalled }
+
+// rewindLocked makes the iteration yield the partition's records from an offset on again, as if it had never yielded
+// them. frames has those records. Only the iterating goroutine calls it.
+func (p *consumerPart) rewindLocked(offset uint64, frames []delivered) {
+	c := p.c
+	if c.part == p {
+		c.part = nil
+		c.records.endLocked()
+	}
+	offset = max(offset, p.finished)
+	if p.next, p.yielded = offset, offset; !c.manual {
+		p.finished = offset
+		c.commitSoonLocked()
+	}
+	switch {
+	case !p.readsLocked():
+		p.releaseLocked()
+	case frames[0].session == p.session:
+		p.session.requeueLocked(frames...)
+	default: // the current session has skipped these records
+		p.session.restartLocked(false)
+	}
+}

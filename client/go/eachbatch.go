@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// EachBatch calls f with batches of 1 to n records. It returns the first error of f or of the iteration.
+//
+// A batch is complete when it has n records, or when wait has passed since its first record and no more records have
+// arrived. A rebalance or a read error ends it earlier. It can have records of several partitions, each in order. The
+// application may keep it. RecordTimeout applies to the whole batch.
+//
+// After f has returned nil, the client commits the batch, unless the consumer has ManualCommit. If f returns an error or
+// panics, the records that f has not committed count as never delivered. Neither CommitAll nor Close commits them, and
+// the next iteration yields them again. The same holds for an incomplete batch when ctx ends.
+func (c *Consumer) EachBatch(ctx context.Context, n int, wait time.Duration, f func([]Record) error) error {
+	if n < 1 || wait < 0 {
+		return fmt.Errorf("tidewire: EachBatch: %d records within %v: ask for at least one, within 0s or more", n, wait)
+	}
+	if !c.reading.TryLock() {
+		return errIterating
+	}
+	defer c.reading.Unlock()
+	for ctx.Err() == nil {
+		if err := c.reportChanges(ctx); err != nil {
+			return err
+		}
+		if err := c.oneBatch(ctx, n, wait, f); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// errBatchEnds stops the collecting of a batch. The application never gets it.
+var errBatchEnds = errors.New("client: the batch ends")
+
+// recordBatch is one batch of EachBatch. Only the iterating goroutine uses it.
+type recordBatch struct {
+	records []Record
+	parts   map[*consumerPart]*batchPart
+}
+
+// batchPart is the share of one partition in a batch.
+type batchPart struct {
+	turn       uint64
+	start, end uint64      // the offset of the first record, and the one after the last
+	frames     []delivered // have the records
+}
+
+func (b *recordBatch) has(p *consumerPart) bool { return b != nil && b.parts[p] != nil }
+
+// keepFrame notes a frame that begins after a record of its partition. b may be nil.
+func (b *recordBatch) keepFrame(d delivered) {
+	if p := d.session.p.kind.(*consumerPart); b.has(p) {
+		b.parts[p].frames = append(b.parts[p].frames, d)
+	}
+}
+
+// addToBatch adds a record of the current frame.
+func (c *Consumer) addToBatch(r *Record) {
+	b := c.batch
+	part := b.parts[c.part]
+	if part == nil {
+		part = &batchPart{turn: c.turn, start: r.Offset, frames: []delivered{c.records.d}}
+		b.parts[c.part] = part
+	}
+	part.end, b.records = r.Offset+1, append(b.records, *r)
+}
+
+// oneBatch collects a batch, and passes it to f unless it is empty.
+func (c *Consumer) oneBatch(ctx context.Context, n int, wait time.Duration, f func([]Record) error) error {
+	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart)}
+	processed := false
+	defer func() { c.endBatch(processed) }()
+	readErr := c.collect(ctx, n, wait)
+	if c.dropUndeliverable(); ctx.Err() != nil || len(c.batch.records) == 0 {
+		return readErr
+	}
+	if c.overtime != nil {
+		defer c.overtime()()
+	}
+	c.m.c.stats.received.Add(uint64(len(c.batch.records)))
+	if err := f(c.batch.records); err != nil {
+		return err
+	}
+	processed = true
+	return readErr
+}
+
+// collect fills the batch. It stops at any change of the assignment, so the records of a partition have one turn.
+func (c *Consumer) collect(ctx context.Context, n int, wait time.Duration) (err error) {
+	var r Record
+	ok := c.resume(&r)
+	for !ok && err == nil && !c.changed.Load() {
+		ok, _, err = c.advance(ctx, &r)
+	}
+	if !ok {
+		return err
+	}
+	c.addToBatch(&r)
+	ctx, cancel := context.WithTimeoutCause(ctx, wait, errBatchEnds)
+	defer cancel()
+	for len(c.batch.records) < n && err == nil && !c.changed.Load() {
+		if ok, _, err = c.advance(ctx, &r); ok {
+			c.addToBatch(&r)
+		}
+	}
+	if err == errBatchEnds {
+		return nil
+	}
+	return err
+}
+
+// dropUndeliverable takes the partitions out of the batch that were paused, revoked or lost while it was collected.
+func (c *Consumer) dropUndeliverable() {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	b := c.batch
+	for p, part := range b.parts {
+		if part.turn == p.turn && p.readsLocked() && !c.paused.has(p) {
+			continue
+		}
+		if delete(b.parts, p); part.turn == p.turn {
+			p.rewindLocked(part.start, part.frames)
+		}
+		b.records = slices.DeleteFunc(b.records, func(r Record) bool { return r.streamID == p.stream.id && r.Partition == p.number })
+	}
+}
+
+// endBatch counts the batch as processed, or as never delivered.
+func (c *Consumer) endBatch(processed bool) {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	for p, part := range c.batch.parts {
+		switch {
+		case part.turn != p.turn: // the node redelivers the records
+		case !processed:
+			p.rewindLocked(part.start, part.frames)
+		case !c.manual:
+			p.finished = max(p.finished, part.end)
+			p.releaseLocked()
+			c.commitSoonLocked()
+		}
+	}
+	c.batch = nil
+}

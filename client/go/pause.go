@@ -1,0 +1,96 @@
+package client
+
+import "github.com/tidewire/tidewire/proto/wire"
+
+// pauses says which partitions of a consumer group the application has paused.
+type pauses struct {
+	all  bool
+	some map[PartitionID]bool
+}
+
+func (ps *pauses) has(p *consumerPart) bool { return ps.all || ps.some[p.id()] }
+
+// Pause stops the delivery of records to this member until Resume. The iteration waits meanwhile, but still yields
+// errors and runs the rebalance callbacks. The member keeps its partitions and can commit. Any goroutine may call Pause,
+// also a handler. To pause all members, use package admin or `tidewire consumer pause`.
+func (c *Consumer) Pause() { c.changePauses(func(ps *pauses) { ps.all = true }) }
+
+// Resume undoes Pause and PausePartitions. Each partition continues with its next record.
+func (c *Consumer) Resume() { c.changePauses(func(ps *pauses) { *ps = pauses{} }) }
+
+// PausePartitions is Pause for exactly these partitions. A pause also holds if its partition is assigned later.
+func (c *Consumer) PausePartitions(partitions ...PartitionID) {
+	c.changePauses(func(ps *pauses) {
+		if ps.some == nil {
+			ps.some = make(map[PartitionID]bool)
+		}
+		for _, id := range partitions {
+			ps.some[id] = true
+		}
+	})
+}
+
+// ResumePartitions undoes PausePartitions for exactly these partitions. It does not undo Pause.
+func (c *Consumer) ResumePartitions(partitions ...PartitionID) {
+	c.changePauses(func(ps *pauses) {
+		for _, id := range partitions {
+			delete(ps.some, id)
+		}
+	})
+}
+
+func (c *Consumer) changePauses(change func(*pauses)) {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	change(&c.paused)
+	for _, s := range c.m.sessionsLocked() {
+		if !c.paused.has(s.p.kind.(*consumerPart)) {
+			s.requeueLocked()
+		}
+	}
+	if p := c.part; p != nil && c.paused.has(p) && !c.void.Swap(true) {
+		p.session.requeueLocked(c.records.d)
+	}
+}
+
+// parkLocked takes the frames of paused partitions off the front of the queue. The node gets no credit for them, so it
+// stops sending.
+func (c *Consumer) parkLocked() {
+	for m := c.m; len(m.queue) > 0 && m.queue[0].err == nil; {
+		s := m.queue[0].session
+		if !c.paused.has(s.p.kind.(*consumerPart)) {
+			return
+		}
+		s.parked = append(s.parked, m.takeLocked())
+	}
+}
+
+// Pause stops the delivery of records to this worker until Resume. Other workers get its prefetched records, which use
+// up no delivery. The worker can still ack the records that it has. Any goroutine may call Pause, also a handler.
+func (q *Queue) Pause() {
+	q.taking.Lock()
+	defer q.taking.Unlock()
+	q.m.mu.Lock()
+	defer q.m.mu.Unlock()
+	q.paused = true
+	for _, s := range q.m.sessionsLocked() {
+		s.p.kind.(*queuePart).askForLocked(0)
+	}
+	q.returnAllLocked()
+}
+
+// Resume undoes Pause.
+func (q *Queue) Resume() {
+	q.m.mu.Lock()
+	defer q.m.mu.Unlock()
+	if !q.paused {
+		return
+	}
+	if q.paused = false; q.onDemand {
+		q.askLocked()
+		return
+	}
+	for _, s := range q.m.sessionsLocked() {
+		s.p.kind.(*queuePart).askForLocked(wire.NoDemandLimit)
+	}
+}
