@@ -18,7 +18,7 @@ var exported = strings.Fields(`
 	archive auth auth/ca backup bench cluster consumers deploy/monitoring forecast objects objects/s3test raft
 	broker broker/admin broker/brokertest broker/config broker/console broker/erase broker/latest broker/logapi
 	broker/nats broker/seed broker/telemetry broker/tier broker/web
-	client/go client/go/grpcbalance client/go/oteltrace
+	client/go client/go/admin client/go/grpcbalance client/go/oteltrace
 	proto/admin/v1 proto/creds proto/log/v1 proto/wire storage storage/crashfs test/harness`)
 
 func TestNoNewExportedPackage(t *testing.T) {

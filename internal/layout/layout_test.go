@@ -37,11 +37,12 @@ var rooms = map[string][]string{
 	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic"},
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
+	"client/go/admin":       {"client/go", "proto/wire", "proto/admin/v1", "proto/log/v1", "internal/streamsettings"},
 	"client/go/oteltrace":   {"client/go"},
 	"cmd":                   {"*"},
 	"test":                  {"*"},
 	"bench":                 {"*"},
-	"docs/examples":         {"client/go", "client/go/oteltrace", "proto/log/v1"},
+	"docs/examples":         {"client/go", "client/go/admin", "client/go/oteltrace", "proto/log/v1"},
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},

@@ -24,6 +24,7 @@ var workloads = map[string]func(*trial){
 	"recover":   (*trial).recoverWork,
 	"grow":      (*trial).growWork,
 	"group":     (*trial).groupWork,
+	"batches":   (*trial).batchWork,
 	"queue":     (*trial).queueWork,
 	"kv":        (*trial).kvWork,
 	"grpc":      (*trial).grpcWork,

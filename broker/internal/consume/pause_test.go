@@ -1,0 +1,80 @@
+//go:build sim || faults
+
+package consume_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func TestPauseOfGroupLasts(t *testing.T) {
+	s := openShop(t)
+	c := s.join()
+	s.put("orders.new", 0, "a b")
+	s.reads(c, "a")
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), nil)
+	s.owns(c, 0)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "orders", Partitions: 3}), nil)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.put("orders.new", 2, "c")
+	s.put("refunds.new", 0, "d")
+	s.is(c.Close(), nil)
+	c = s.join()
+	a, st := Administer(t, s.nodes[0]), s.nodes[0].Catalog.State().Stream("orders")
+	_, err := adminv1.NewConsumerServiceClient(a.Conn).SeekConsumer(s.ctx,
+		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_First{First: true}})
+	s.is(err, nil)
+	page, err := s.nodes[0].Consumers.Save(s.ctx, st, 0, "")
+	s.is(err, nil)
+	if copied, err := saved.Decode(page.Consumers[0].Data); err != nil || copied.PausedUntil != wire.PausedUntilResumed {
+		t.Fatalf("a backup has %+v, %v", copied, err)
+	}
+	StopNode(t, LeaderOf(t, s.nodes, st))
+	s.lags(c.Lag, 4)
+	s.readsNothing(c)
+	s.is(s.admin.ResumeConsumer(s.ctx, "billing"), nil)
+	s.reads(c, "a b c d")
+}
+
+// The pause also covers a partition that no worker has joined yet.
+func TestPauseOfQueueEnds(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a")
+	s.put("orders.new", 1, "b")
+	st := s.nodes[0].Catalog.State().Stream("orders")
+	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
+	s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
+	q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
+	s.is(err, nil)
+	if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
+		t.Fatal(got, err)
+	}
+	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
+	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
+	fetchJobs(t, q, 2)
+}
+
+// An older leader would take the request for a seek.
+func TestPauseNeedsItsFormat(t *testing.T) {
+	s := openShop(t, func(c *env.Config) { c.MaxFormat = cluster.FormatPauses - 1 })
+	s.join()
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
+	s.is(s.admin.ResumeConsumer(s.ctx, "billing"), nil)
+}
+
+func TestKafkaGroupIsNotPaused(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a")
+	st := s.nodes[0].Catalog.State().Stream("orders")
+	s.is(commitAs(t, LeaderOf(t, s.nodes, st), st, "billing", "1", 0, isCurrent), nil)
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
+}

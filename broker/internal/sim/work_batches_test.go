@@ -1,0 +1,134 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// batchWork checks that a consumer group skips no record while its handlers fail, its members pause and leave, and an
+// operator pauses it. Members get records only between OnAssigned and OnRevoked.
+func (r *trial) batchWork() {
+	r.create(&adminv1.Stream{Name: "batches", Partitions: 2})
+	acked, seen := r.produce("batches"), ledger{}
+	var reached [2]uint64
+	process := func(rec client.Record) {
+		if rec.Offset > reached[rec.Partition] {
+			r.fail("order", "batches/%d: offset %d before %d", rec.Partition, rec.Offset, reached[rec.Partition])
+		}
+		reached[rec.Partition] = max(reached[rec.Partition], rec.Offset+1)
+		seen.add(rec)
+	}
+	calm := r.careful
+	for _, manual := range []bool{false, true} {
+		c := r.connect()
+		go func() {
+			for m := (batchMember{r: r, manual: manual, calm: &calm, process: process}); m.run(c); {
+			}
+		}()
+	}
+	operator := admin.New(r.connect())
+	go func() {
+		defer operator.Close()
+		for time.Sleep(3 * time.Second); !calm; time.Sleep(rand.N(10 * time.Second)) {
+			if err := operator.PauseConsumerFor(r.ctx, "batchers", time.Hour); !errors.Is(err, admin.ErrUnknownConsumer) &&
+				!errors.Is(err, client.ErrUnsupported) && r.ok(err, "pause") {
+				time.Sleep(rand.N(time.Second))
+				r.ok(operator.ResumeConsumer(r.ctx, "batchers"), "resume")
+			}
+		}
+	}()
+	r.finally(func() {
+		calm = true
+		r.awaitDelivered("batches", acked, seen)
+		watcher := must(r.connect().Consumer(r.ctx, "batchers", "batches"))
+		go func() { r.ok(watcher.Each(r.ctx, func(client.Record) error { return nil }), "last member") }()
+		r.await("skipped", patience, func() error {
+			if lag, err := watcher.Lag(r.ctx); err != nil || lag.Records > 0 {
+				return fmt.Errorf("lag %+v, %v", lag, err)
+			}
+			return nil
+		})
+	})
+}
+
+// batchMember is a member of batchWork.
+type batchMember struct {
+	r       *trial
+	manual  bool
+	calm    *bool // it causes no trouble
+	process func(client.Record)
+
+	group *client.Consumer
+	owns  [2]bool
+}
+
+var errHandler = errors.New("the handler fails")
+
+func (m *batchMember) sometimes(n int) bool { return !*m.calm && rand.N(n) == 0 }
+
+// run joins, and reads for a while. It reports whether the member should join again.
+func (m *batchMember) run(c *client.Client) bool {
+	r, options := m.r, []client.ConsumerOption{client.OnAssigned(m.own(true)), client.OnRevoked(m.own(false))}
+	if m.manual {
+		options = append(options, client.ManualCommit())
+	}
+	var err error
+	if m.group, err = c.Consumer(r.ctx, "batchers", "batches", options...); !r.ok(err, "join") {
+		return false
+	}
+	defer m.group.Close()
+	for !m.sometimes(10) {
+		if m.sometimes(3) {
+			err = m.group.Each(r.ctx, func(rec client.Record) error { return m.handle([]client.Record{rec}) })
+		} else {
+			err = m.group.EachBatch(r.ctx, 1+rand.N(200), rand.N(300*time.Millisecond), m.handle)
+		}
+		if err != errHandler && !errors.Is(err, client.ErrNotHeld) {
+			return r.ok(err, "batches")
+		}
+	}
+	return true
+}
+
+func (m *batchMember) own(owns bool) client.RebalanceFunc {
+	return func(_ context.Context, _ *client.Consumer, ids []client.PartitionID) error {
+		for _, id := range ids {
+			if m.owns[id.Partition] == owns {
+				m.r.fail("callbacks", "%v is reported twice: owned %t", id, owns)
+			}
+			m.owns[id.Partition] = owns
+		}
+		return nil
+	}
+}
+
+func (m *batchMember) handle(batch []client.Record) error {
+	if m.sometimes(8) {
+		m.group.PausePartitions(batch[0].PartitionID())
+		time.AfterFunc(rand.N(time.Second), m.group.Resume)
+	}
+	if m.sometimes(4) {
+		time.Sleep(rand.N(500 * time.Millisecond))
+	}
+	if m.sometimes(5) {
+		return errHandler
+	}
+	for _, rec := range batch {
+		if m.process(rec); !m.owns[rec.Partition] {
+			m.r.fail("callbacks", "a record of %v, which is not assigned", rec.PartitionID())
+		}
+	}
+	if m.manual {
+		return m.group.CommitAll(m.r.ctx)
+	}
+	return nil
+}
