@@ -160,3 +160,24 @@ func TestSubSharedWritesFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestConsumerPause(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
+	for _, step := range [][2]string{
+		{"pub orders a", ""}, {"pub orders b", ""}, {"sub orders --as billing --count 1", "a"},
+		{"consumer pause biling", "there is no consumer biling"},
+		{"consumer pause billing --for 0s", "is not a duration above 0"},
+		{"consumer pause billing --for=", "is not a duration above 0"},
+		{"consumer resume billing", "consumer billing is not paused"},
+		{"consumer pause billing", "consumer billing is paused until it is resumed"},
+		{"consumer ls", "0 (paused)"},
+		{"consumer show billing --json", `"paused": true`},
+		{"consumer pause billing --for 2d --json", `"paused_until": "`},
+		{"consumer resume billing", "consumer billing is resumed"},
+		{"sub orders --as billing --count 1 --quiet", "b\n"},
+	} {
+		if r := c.run(strings.Fields(step[0])...); !strings.Contains(r.out+r.err, step[1]) {
+			t.Fatalf("%s: %s%s\nwant %q", step[0], r.out, r.err, step[1])
+		}
+	}
+}

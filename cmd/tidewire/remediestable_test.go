@@ -28,6 +28,9 @@ var remedies = []remedy{
 	{kind: "consumer-losing", form: "stream edit --max-bytes --max-records", plant: backlog("--max-bytes 300KB --max-records 100")},
 	{kind: "consumer-losing", form: "stream edit --max-age", slow: true, plant: backlog("--max-age 50s")},
 	{kind: "consumer-absent", form: "consumer rm", slow: true, plant: (*patient).abandonedGroup},
+	{kind: "consumer-paused", form: "consumer resume", about: "billing", atOnce: true, plant: func(p *patient) {
+		p.do("stream create orders", "pub orders a", "pub orders b", "sub orders --as billing --count 1", "consumer pause billing")
+	}},
 	{kind: "consumer-behind", form: "stream edit --partitions", slow: true, plant: (*patient).slowGroup},
 	{kind: "consumer-stuck", form: "consumer seek --partition --stream", slow: true, plant: (*patient).crashingGroup},
 	{kind: "consumer-stuck", form: "consumer reject --partition --stream", slow: true, plant: (*patient).failingJob},

@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // ShortStall is how long a program may work on a record before consumer show mentions it.
@@ -123,9 +124,12 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		if s.Lag(c) >= 2*patience && c.MostIdle.PausedUntil.AsTime().Sub(s.Now) > longPause {
 			level = levelWarning
 		}
-		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.",
-			c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
-			because("It has %s.", s.left(c)).do("To go on sooner, resume it with a NATS client.")
+		until := ""
+		if end := c.MostIdle.PausedUntil.AsTime(); end.UnixMilli() < wire.PausedUntilResumed {
+			until = " until " + end.Format(time.DateTime) + " UTC"
+		}
+		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused%s.", c.Name, until).
+			because("It has %s.", s.left(c)).do("Resume it, if the reason for the pause is over.", "consumer", "resume", c.Name)
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).

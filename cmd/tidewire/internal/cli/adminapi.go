@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -202,14 +203,7 @@ func (p *Proof) AdminAddress(ctx context.Context, address string) string {
 	if err != nil || answer.StatusCode != http.StatusMisdirectedRequest {
 		return ""
 	}
-	host, port, err := net.SplitHostPort(answer.Header.Get("Tidewire-Admin"))
-	if err != nil {
-		return ""
-	}
-	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() { // the same machine, then
-		host, _, _ = net.SplitHostPort(address)
-	}
-	return net.JoinHostPort(host, port)
+	return link.AdminAddress(address, answer.Header.Get("Tidewire-Admin"))
 }
 
 // AdminProblem is an error of the admin API as all others are shown: its number stands in the details.

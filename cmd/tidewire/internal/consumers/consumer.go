@@ -1,6 +1,7 @@
 package consumers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,11 +19,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const consumerLong = `The cluster remembers how far a consumer has read, under its name. There are two kinds:
-  positions  sub --as NAME: each partition belongs to one reader at a time
-  queue      sub --queue NAME: each record goes to one reader, which acknowledges it
+const consumerLong = `A consumer is a named reader whose progress the cluster stores. There are two kinds:
+  group  sub --as NAME: each partition is assigned to one member, which commits offsets
+  queue  sub --queue NAME: each record goes to one worker, which acks it
 
-A consumer begins to exist when it is used for the first time. Programs use one with
+The first member creates a consumer; so does tidewire apply. Go applications join with
 Client.Consumer and Client.Queue.`
 
 // Command returns `tidewire consumer`.
@@ -30,34 +31,44 @@ func Command(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "consumer",
 		Aliases: []string{"consumers"},
-		Short:   "List, move and remove consumers and work queues",
+		Short:   "List, seek, pause and remove consumer groups and work queues",
 		Long:    consumerLong,
 		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
 	}
-	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerSeekCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerRmCommand(a))
+	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerSeekCommand(a), consumerPauseCommand(a),
+		consumerResumeCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerRmCommand(a))
 	return c
 }
 
 // consumerJSON is a consumer as --json prints it.
 type consumerJSON struct {
 	Name          string                  `json:"name" doc:"name of the consumer"`
-	Kind          string                  `json:"kind" doc:"positions or queue"`
+	Kind          string                  `json:"kind" doc:"positions for a consumer group, or queue"`
 	Filters       []string                `json:"filters" doc:"the subjects that the consumer gets"`
-	Members       []string                `json:"members" doc:"the programs that use the consumer now"`
-	Lag           lagJSON                 `json:"lag" doc:"how far the consumer is behind"`
-	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
+	Members       []string                `json:"members" doc:"the members that are connected now"`
+	Lag           lagJSON                 `json:"lag" doc:"the lag in all partitions"`
+	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had processed them"`
 	Delayed       uint64                  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key; they are not in lag"`
 	NextDue       float64                 `json:"next_due_s,omitempty" doc:"a queue: seconds until the first of these is due"`
 	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
 	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
 	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
 	Expire        float64                 `json:"expire_s,omitempty" doc:"the cluster forgets the consumer after this time without members, in seconds"`
+	Paused        bool                    `json:"paused,omitempty" doc:"no member gets records"`
+	PausedUntil   time.Time               `json:"paused_until,omitzero" doc:"when the pause ends, if it ends by itself"`
 	Unknown       uint32                  `json:"unknown_partitions,omitempty" doc:"partitions that do not answer; the other fields do not count them"`
 	Partitions    []consumerPartitionJSON `json:"partitions,omitempty" doc:"progress in each partition; only in consumer show"`
 }
 
+func (c *consumerJSON) kindText() string {
+	if c.Kind == "positions" {
+		return "group"
+	}
+	return c.Kind
+}
+
 type lagJSON struct {
-	Records uint64  `json:"records" doc:"unfinished records"`
+	Records uint64  `json:"records" doc:"records that are not committed or acked"`
 	AtMost  bool    `json:"at_most,omitempty" doc:"records is an upper limit: the nodes have not counted yet which records match the filters"`
 	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
 	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them, or since its delay ended; 0 if there is none"`
@@ -68,20 +79,20 @@ type lagJSON struct {
 type consumerPartitionJSON struct {
 	Stream    string  `json:"stream" doc:"name of the stream"`
 	Partition uint32  `json:"partition" doc:"number of the partition, from 0"`
-	Position  uint64  `json:"position" doc:"all records below this offset are finished"`
-	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: finished records above the position"`
+	Position  uint64  `json:"position" doc:"the committed offset: all records below it are committed or acked"`
+	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: acked records above the committed offset"`
 	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
-	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that wait for another delivery, or for an earlier record with the same key"`
+	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that await redelivery, or for an earlier record with the same key"`
 	Delayed   uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
 	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
-	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
+	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had processed them"`
 	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
-	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and finished none of them: perhaps it hangs"`
+	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and committed none of them: perhaps it hangs"`
 	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
 	Next      uint64  `json:"next_offset" doc:"offset that the next record will get"`
-	Lag       lagJSON `json:"lag" doc:"how far the consumer is behind in this partition"`
+	Lag       lagJSON `json:"lag" doc:"the lag in this partition"`
 
-	Oldest *unfinishedJSON `json:"oldest,omitempty" doc:"the oldest unfinished record, if it has failed or has waited for 10 seconds"`
+	Oldest *unfinishedJSON `json:"oldest,omitempty" doc:"the oldest unprocessed record, if it has failed or has waited for 10 seconds"`
 }
 
 type unfinishedJSON struct {
@@ -128,6 +139,7 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
 		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
 		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
+	out.Paused, out.PausedUntil = c.PausedUntil != nil, pauseEnd(c.PausedUntil)
 	if c.NextDue != nil {
 		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
 	}
@@ -146,7 +158,7 @@ func consumerLsCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List the consumers and queues, and how far they are behind",
+		Short:   "List the consumer groups and queues with their lag",
 		Example: "  tidewire consumer ls\n  tidewire consumer ls --json | jq '.[] | select(.lag.age_s > 60) | .name'",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -193,16 +205,19 @@ func listConsumers(a *cli.App, all []consumerJSON, names, wide bool) {
 		return
 	}
 	if len(all) == 0 {
-		fmt.Fprintln(a.Err, "there are no consumers; `tidewire sub FILTER --as NAME` makes one")
+		fmt.Fprintln(a.Err, "there are no consumers; `tidewire sub FILTER --as NAME` creates one")
 		return
 	}
-	rows := [][]string{{"NAME", "KIND", "READS", "MEMBERS", "BEHIND", "BYTES", "AGE"}}
+	rows := [][]string{{"NAME", "KIND", "READS", "MEMBERS", "LAG", "BYTES", "AGE"}}
 	if wide {
 		rows[0] = append(rows[0], "USED BY")
 	}
 	for i := range all {
 		one := &all[i]
-		row := append([]string{one.Name, one.Kind, strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		row := append([]string{one.Name, one.kindText(), strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		if one.Paused {
+			row[3] += " (paused)"
+		}
 		if one.Unknown > 0 {
 			row[4] += fmt.Sprintf(" (%s not known)", prose.Plural(one.Unknown, "partition"))
 		}
@@ -220,10 +235,12 @@ func consumerShowCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "show NAME",
 		Aliases: []string{"info"},
-		Short:   "Show a consumer or queue, and its progress in each partition",
-		Long: `Show a consumer or queue, and its progress in each partition. All records below the
-position are finished. "Behind" counts the records that the consumer still has to process. It
-says "at most" if the nodes have not counted all of them yet.`,
+		Short:   "Show a consumer group or queue, and its progress in each partition",
+		Long: `Show a consumer group or queue, and its progress in each partition. All records below the
+committed offset are processed. The lag counts the records that the consumer still has to
+process. It says "at most" if the nodes have not counted all of them yet.
+
+A NATS consumer has the name STREAM.NAME.`,
 		Example: "  tidewire consumer show billing\n  tidewire consumer show billing --json | jq .lag.records",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -246,22 +263,22 @@ says "at most" if the nodes have not counted all of them yet.`,
 
 func showConsumer(a *cli.App, one *consumerJSON) {
 	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
+	rows := [][]string{{"name", one.Name}, {"kind", one.kindText()}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
 	if one.Kind == "queue" {
 		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
-		gives := "never"
+		most := "no limit"
 		if one.MaxDeliveries > 0 {
-			gives = "after " + prose.Numbered(one.MaxDeliveries, "delivery", "deliveries")
-			if one.DeadLetter != "" {
-				gives += ", to " + one.DeadLetter
-			}
+			most = prose.Count(one.MaxDeliveries)
 		}
-		rows = append(rows, []string{"gives up", gives})
+		rows = append(rows, []string{"max deliveries", most}, []string{"dead letters", cmp.Or(one.DeadLetter, "are dropped")})
+	}
+	if one.Paused {
+		rows = append(rows, []string{"paused", untilText(one.PausedUntil)})
 	}
 	if one.Expire > 0 {
 		rows = append(rows, []string{"expires", "after " + seconds(one.Expire) + " without members"})
 	}
-	behind := "nothing"
+	behind := "none"
 	if l := one.Lag.text(); one.Lag.Records > 0 {
 		behind = fmt.Sprintf("%s (about %s)", prose.Plural(one.Lag.Records, "record"), l[1])
 		if one.Lag.aged {
@@ -274,9 +291,9 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 	if one.Unknown > 0 {
 		behind += fmt.Sprintf("; %s not known", prose.Plural(one.Unknown, "partition"))
 	}
-	rows = append(rows, []string{"behind", behind})
+	rows = append(rows, []string{"lag", behind})
 	if one.Delayed > 0 {
-		rows = append(rows, []string{"later", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
+		rows = append(rows, []string{"delayed", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
 	}
 	if one.Lost > 0 {
 		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
@@ -287,12 +304,12 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 			rows = append(rows, []string{"fails", fmt.Sprintf("%s/%d: %s", p.Stream, p.Partition, p.Oldest.text)})
 		}
 		if p.Full {
-			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d gives out no later records until the one at offset %d or others are finished (%s)",
+			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d delivers no later records until the one at offset %d or others are acked (%s)",
 				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
 	}
 	a.Details(rows)
-	table := [][]string{{"STREAM", "PARTITION", "POSITION", "NEXT OFFSET", "BEHIND", "BYTES", "AGE", "READ BY"}}
+	table := [][]string{{"STREAM", "PARTITION", "COMMITTED", "NEXT OFFSET", "LAG", "BYTES", "AGE", "READ BY"}}
 	if one.Kind == "queue" {
 		table[0] = append(table[0][:7], "IN FLIGHT", "WAITING")
 	}
@@ -304,7 +321,7 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 		} else {
 			owner := prose.OrDash(p.Owner)
 			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > diagnose.ShortStall {
-				owner += " (finished nothing for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
+				owner += " (no commit for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
 			}
 			row = append(row, owner)
 		}

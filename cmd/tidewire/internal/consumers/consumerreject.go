@@ -34,12 +34,12 @@ func consumerRejectCommand(a *cli.App) *cobra.Command {
 	ask := &adminv1.RejectRecordRequest{ValidateOnly: true}
 	c := &cobra.Command{
 		Use:   "reject NAME OFFSET",
-		Short: "Make one record of a queue a dead letter",
-		Long: `Make one unfinished record of a queue a dead letter, as if a worker had rejected it. The next
+		Short: "Dead-letter one record of a queue",
+		Long: `Dead-letter one unacked record of a queue, as if a worker had rejected it. The next
 record of its key then follows. The command first shows the record's subject, and asks.
 
 A queue without a subject for dead letters drops the record. A worker that has the record is
-not stopped. The position in consumer show is the offset of the oldest unfinished record.`,
+not stopped. The committed offset in consumer show is that of the oldest unacked record.`,
 		Example: "  tidewire consumer reject workers 4711 --reason 'no such customer'\n  tidewire consumer reject workers 4711 --stream jobs --partition 2",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) (err error) {
@@ -75,7 +75,9 @@ not stopped. The position in consumer show is the offset of the oldest unfinishe
 			if err := reject(); err != nil {
 				return err
 			}
-			return v.Print(out, func() { fmt.Fprintf(a.Out, "queue %s goes on without the record at offset %d\n", args[0], ask.Offset) })
+			return v.Print(out, func() {
+				fmt.Fprintf(a.Out, "queue %s continues without the record at offset %d\n", args[0], ask.Offset)
+			})
 		},
 	}
 	cn = a.Connection(c)

@@ -26,9 +26,9 @@ func consumerRmCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "rm NAME",
 		Aliases: []string{"delete"},
-		Short:   "Remove a consumer or queue, and its positions",
-		Long: `Remove a consumer or queue, and its positions. Records stay as they are. Programs that use
-it get an error. If one uses the name again, it makes a new consumer.
+		Short:   "Remove a consumer group or queue with its offsets",
+		Long: `Remove a consumer group or queue with its offsets. The records stay. Running members get an
+error. A member that joins later creates a new consumer.
 
 Without --stream, it is removed from all streams that have a consumer of this name.`,
 		Example: "  tidewire consumer rm billing\n  tidewire consumer rm billing --yes\n  tidewire consumer rm billing --stream orders-yesterday",

@@ -24,10 +24,10 @@ import (
 type seekJSON struct {
 	Stream    string `json:"stream" doc:"name of the stream"`
 	Partition uint32 `json:"partition" doc:"number of the partition, from 0"`
-	From      uint64 `json:"from" doc:"the position before"`
-	To        uint64 `json:"to" doc:"the new position"`
-	Repeated  uint64 `json:"repeated" doc:"finished records that the consumer gets again"`
-	Skipped   uint64 `json:"skipped" doc:"unfinished records that the consumer does not get"`
+	From      uint64 `json:"from" doc:"the committed offset before"`
+	To        uint64 `json:"to" doc:"the new committed offset"`
+	Repeated  uint64 `json:"repeated" doc:"processed records that are redelivered"`
+	Skipped   uint64 `json:"skipped" doc:"unprocessed records that the consumer does not get"`
 	AtMost    bool   `json:"at_most,omitempty" doc:"repeated and skipped are upper limits: the nodes have not counted which records match the filters"`
 }
 
@@ -40,12 +40,12 @@ func consumerSeekCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "seek NAME WHERE",
-		Short: "Make a consumer or queue go on at another place",
-		Long: `Make a consumer or queue go on at another place. The command first shows how many records
-this repeats or skips, and asks. Programs that use the consumer go on from there at once.
+		Short: "Reset the offsets of a consumer group or queue, to replay or skip records",
+		Long: `Reset the offsets of a consumer group or queue. The command first shows how many records
+this repeats or skips, and asks. Running members continue at the new offset at once.
 
-If a queue moves forward, its finished records stay finished. After any other move, all
-records from the new place on come again.
+If a queue moves forward, its acked records stay acked. After any other move, all records
+from the new offset on are redelivered.
 
 WHERE is one of these, as in sub --from:
   first       the oldest record kept
@@ -109,7 +109,7 @@ WHERE is one of these, as in sub --from:
 					fmt.Fprint(a.Out, what)
 					return
 				}
-				fmt.Fprintf(a.Out, "consumer %s goes on at %s\n", args[0], args[1])
+				fmt.Fprintf(a.Out, "consumer %s continues at %s\n", args[0], args[1])
 			})
 		},
 	}
@@ -124,7 +124,7 @@ WHERE is one of these, as in sub --from:
 	return c
 }
 
-// seekTo sets where the consumer goes on.
+// seekTo sets where the consumer continues.
 func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 	at, err := cli.ParseFrom(where, time.Now())
 	if err != nil {
@@ -138,7 +138,7 @@ func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 	case at.Word == "next":
 		r.To = &adminv1.SeekConsumerRequest_Next{Next: true}
 	case at.Word == "last":
-		return errors.New("a consumer does not go on at last: give first, next, an offset or a time")
+		return errors.New("a consumer cannot seek to last: give first, next, an offset or a time")
 	default:
 		r.To = &adminv1.SeekConsumerRequest_Time{Time: timestamppb.New(at.Since)}
 	}
