@@ -60,6 +60,17 @@ func TestGuidesHaveTheirExamples(t *testing.T) {
 	}
 }
 
+func TestGoClientGuideHasTestedCode(t *testing.T) {
+	t.Parallel()
+	files := repository(t)
+	source := strings.ReplaceAll(textOf(t, files, "test/example/goclient_test.go"), "\t", "")
+	for _, rest := range strings.Split(textOf(t, files, "docs/guides/go-client.md"), "```go\n")[1:] {
+		if code, _, _ := strings.Cut(rest, "```"); !strings.Contains(source, strings.ReplaceAll(code, "\t", "")) {
+			t.Errorf("no test runs this example:\n%s", code)
+		}
+	}
+}
+
 func repository(t *testing.T) fs.FS {
 	t.Helper()
 	root, err := harness.Root()
