@@ -42,11 +42,11 @@ func currentVersion() versionInfo {
 	return v
 }
 
-// described is what git describe prints in a clone that has a tag for a version: v0.1.0, or v0.1.0-3-g8784dc5-dirty.
+// described is what git describe prints in a clone that has a tag for a version: v0.2.0, or v0.2.0-3-g8784dc5-dirty.
 var described = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:-[a-z][0-9a-z.]*)?)(?:-(\d+)-(g[0-9a-f]+))?$`)
 
 // describedAs fills in the commit and version from the output of git describe. A build of a later commit than the tag has the
-// version 0.1.0+3.g8784dc5, which packages sort between 0.1.0 and 0.1.1.
+// version 0.2.0+3.g8784dc5, which packages sort between 0.2.0 and 0.2.1.
 func (v *versionInfo) describedAs(commit string) {
 	v.Commit = commit
 	clean, dirty := strings.CutSuffix(commit, "-dirty")

@@ -1,6 +1,6 @@
 # A cluster of three nodes on one machine, to try it out: every program on this machine may do everything.
 #
-#	VERSION=0.1.0 docker compose up -d        or podman-compose
+#	VERSION=0.2.0 docker compose up -d        or podman-compose
 #	tidewire cluster status                   or docker compose exec a tidewire cluster status
 #
 # The nodes are at 127.0.0.1 of the host, at the ports 7420, 7421 and 7422. PORT_A, PORT_B and PORT_C choose others.

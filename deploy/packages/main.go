@@ -47,7 +47,7 @@ func (p platform) String() string { return p.os + "/" + p.arch }
 func main() {
 	r := &release{}
 	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "what to build for, separated by commas")
-	flag.StringVar(&r.commit, "commit", "", "what git describe prints, for example v0.1.0")
+	flag.StringVar(&r.commit, "commit", "", "what git describe prints, for example v0.2.0")
 	flag.StringVar(&r.out, "out", "build/release", "directory for the finished files; its old contents are deleted")
 	only := flag.String("only", "archive,deb,rpm,image", "what to build, separated by commas")
 	flag.BoolVar(&r.quick, "quick", false, "for tests: compress the packages less")

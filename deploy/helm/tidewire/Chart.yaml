@@ -2,8 +2,8 @@ apiVersion: v2
 name: tidewire
 description: A cluster of Tidewire, a durable, replicated streaming broker
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0
+appVersion: 0.2.0
 kubeVersion: ">=1.27.0-0"
 home: https://github.com/tidewire/tidewire
 keywords: [streaming, messaging, queue, raft]
