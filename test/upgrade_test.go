@@ -20,9 +20,11 @@ const firstCluster = "333a04f"
 
 // TestUpgrade replaces the version of one node after the other, under load, without a failed publish. One node goes back to the old version
 // on the way. A consumer that the old version created continues with the new one.
-func TestUpgrade(t *testing.T) {
+func TestUpgrade(t *testing.T) { testUpgrade(t, firstCluster, "the first version with clusters") }
+
+func testUpgrade(t *testing.T, commit, name string) {
 	rng := rand.New(rand.NewPCG(harness.Seed(t), 30))
-	old, today := harness.Release(t, firstCluster), harness.Binary(t, harness.Plain)
+	old, today := harness.Release(t, commit), harness.Binary(t, harness.Plain)
 	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }}), rng, nil).startLoad()
 	ctx := harness.Context(t)
 	c := harness.Connect(t, r.Addresses())
@@ -44,8 +46,11 @@ func TestUpgrade(t *testing.T) {
 		publishAndConsume(ctx, t, c, fmt.Sprint("after upgrade ", i+1))
 	}
 	v := r.finish()
-	report(t, "upgrade from the first version with clusters", r.journal, "%d records acknowledged, 0 lost", v.Acked)
+	report(t, "upgrade from "+name, r.journal, "%d records acknowledged, 0 lost", v.Acked)
 }
+
+// TestUpgradeFromPrevious upgrades the nodes of the previous build one at a time, under load and with default settings.
+func TestUpgradeFromPrevious(t *testing.T) { testUpgrade(t, "c5d472e", "the previous build") }
 
 // TestRollback upgrades all nodes under load with cluster.max-format, and returns them to the previous build.
 func TestRollback(t *testing.T) {
