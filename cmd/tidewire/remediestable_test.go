@@ -32,6 +32,10 @@ var remedies = []remedy{
 		p.do("stream create orders", "pub orders a", "pub orders b", "sub orders --as billing --count 1", "consumer pause billing")
 	}},
 	{kind: "consumer-behind", form: "stream edit --partitions", slow: true, plant: (*patient).slowGroup},
+	{kind: "consumer-paused", form: "consumer resume --stream", about: "billing", atOnce: true, plant: func(p *patient) {
+		p.typing("streams: {a: , b: }\nconsumers: {billing: [{filter: a}, {filter: b}]}").ok(applying()...)
+		p.do("consumer pause billing --stream b")
+	}},
 	{kind: "consumer-stuck", form: "consumer seek --partition --stream", slow: true, plant: (*patient).crashingGroup},
 	{kind: "consumer-stuck", form: "consumer reject --partition --stream", slow: true, plant: (*patient).failingJob},
 	{kind: "consumer-dropping", form: "consumer seek --stream", slow: true, atOnce: true, plant: rejectedJobs()},

@@ -85,7 +85,7 @@ func TestWhyStuckProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if _, err := cl.Consumer(t.Context(), "billing", "orders.>", client.FromFirst()); err != nil {
+	if _, err := cl.Consumer(t.Context(), "billing", "orders.>", client.MoreFilters("another.>"), client.FromFirst()); err != nil {
 		t.Fatal(err)
 	}
 	a := &cli.App{Getenv: func(k string) string { return c.env[k] }, Err: new(clitest.Buffer)}
@@ -99,7 +99,11 @@ func TestWhyStuckProgram(t *testing.T) {
 	s.Consumers[0].MostIdle.Idle.Seconds = 45 // the broker's tests show that it counts this time
 	f := find(*s.Why(diagnose.Target{}), "consumer-stuck", "consumer billing")
 	if f == nil || !strings.Contains(f.What, "in orders/0 for 45s") || !strings.Contains(f.Why, `bill\x1b[2J\u009bing`) {
-		t.Errorf("why finds %+v", f)
+		t.Fatalf("why finds %+v", f)
+	}
+	c.ok("pub", "orders.new", "y")
+	if read, _ := parseOffer(t, f.Do[1].Command, ""); read[1] != "orders.>" || c.ok(read...) != "x\n" {
+		t.Errorf("%v does not print the record", read)
 	}
 	if got := c.ok("consumer", "show", "billing") + c.ok("consumer", "ls", "-o", "wide"); strings.ContainsAny(got, "\x1b\u009b") {
 		t.Errorf("the name reaches the terminal: %q", got)

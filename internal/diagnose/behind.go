@@ -47,10 +47,12 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	switch st := s.Named[worst.GetStream()]; {
 	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || shares):
 		f.because("%.0f%% of the records that wait in %s/%d have one key, or one subject and no key. They stay in order, so neither more members nor more partitions help.",
-			100*worst.Crowding, worst.Stream, worst.Partition).do("Make its application faster, or have the publishers use more keys.")
+			100*worst.Crowding, worst.Stream, worst.Partition).
+			do("Make its application faster, or have the publishers use more keys. " + spreading)
 	case c.Queue == nil && st.hotShare(worst.GetPartition()) > 0:
 		f.because("Partition %s/%d gets %.0f%% of the stream's records, probably for a hot key. Only one member reads it, so more members do not help.",
-			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).do("Have the publishers spread their keys, or make its application faster.")
+			worst.Stream, worst.Partition, 100*st.hotShare(worst.Partition)).
+			do("Have the publishers spread their keys, or make its application faster. " + spreading)
 	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) &&
 		float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
@@ -79,3 +81,5 @@ func lagOf(c *adminv1.Consumer, member string) (records uint64) {
 	}
 	return records
 }
+
+const spreading = "Publishers can spread keyless records that need no order: pub --spread, or client.Spread in Go."

@@ -86,13 +86,16 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	var own Findings
-	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineCoordinated(&own, c) {
-		if s.examineProgress(&own, c); len(own) > 0 && !own.has("consumer-paused") {
+	if p := pausedIn(c); p != nil {
+		s.explainPaused(&own, c, p)
+	} else if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineCoordinated(&own, c) {
+		if s.examineProgress(&own, c); len(own) > 0 {
 			s.explainObstacles(&own[0], c)
 		}
 	}
 	s.examineGivenUp(&own, c)
-	if !own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing", "consumer-dropping", "consumer-dead-letters") {
+	if !own.has("consumer-paused") &&
+		!own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing", "consumer-dropping", "consumer-dead-letters") {
 		s.examineRetries(&own, c)
 	}
 	*found = append(*found, own...)
@@ -112,24 +115,50 @@ func (s *Snapshot) holdsUp(st *Stream, members bool) bool {
 		slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
 }
 
+// patienceFor returns how long a consumer may work on a record.
+func patienceFor(c *adminv1.Consumer) time.Duration {
+	return max(ShortStall, c.Queue.GetAckWait().AsDuration())
+}
+
+// pausedIn returns a partition whose pause explains why a consumer gets nothing, or nil. The one with the longest idle
+// time decides, because a pause elsewhere may be that of another consumer with the same name.
+func pausedIn(c *adminv1.Consumer) *adminv1.ConsumerPartition {
+	candidates := c.PartitionStates
+	if c.MostIdle != nil {
+		candidates = []*adminv1.ConsumerPartition{c.MostIdle}
+	}
+	for _, p := range candidates {
+		if p.PausedUntil != nil {
+			return p
+		}
+	}
+	return nil
+}
+
+// explainPaused adds a consumer that is paused in p.
+func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv1.ConsumerPartition) {
+	level, end, until := levelNote, p.PausedUntil.AsTime(), ""
+	if s.Lag(c) >= 2*patienceFor(c) && end.Sub(s.Now) > longPause {
+		level = levelWarning
+	}
+	if end.UnixMilli() < wire.PausedUntilResumed {
+		until = " until " + end.Format(time.DateTime) + " UTC"
+	}
+	resume := []any{"consumer", "resume", c.Name}
+	if len(c.Streams) > 1 { // several consumers may have the name
+		resume = append(resume, "--stream", p.Stream)
+	}
+	found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused%s.", c.Name, until).
+		because("It has %s.", s.left(c)).do("Resume it, if the reason for the pause is over.", resume...)
+}
+
 func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
-	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
+	patience := patienceFor(c)
 	failures := s.failuresOf(c)
 	restarts := failures.exitsWithin(idle) || failures.redelivered.continues()
 	absent := len(c.Members) == 0 && !restarts
 	switch blocked := blockedIn(c, patience); {
-	case c.MostIdle.GetPausedUntil() != nil:
-		level := levelNote
-		if s.Lag(c) >= 2*patience && c.MostIdle.PausedUntil.AsTime().Sub(s.Now) > longPause {
-			level = levelWarning
-		}
-		until := ""
-		if end := c.MostIdle.PausedUntil.AsTime(); end.UnixMilli() < wire.PausedUntilResumed {
-			until = " until " + end.Format(time.DateTime) + " UTC"
-		}
-		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused%s.", c.Name, until).
-			because("It has %s.", s.left(c)).do("Resume it, if the reason for the pause is over.", "consumer", "resume", c.Name)
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
@@ -190,7 +219,7 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 		} else if failures.leavesByItself() {
 			f.because(pollTimeout)
 		}
-	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 {
+	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 && c.PausedUntil == nil {
 		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
 	}
 }
@@ -254,6 +283,7 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.Con
 	default:
 		f.because("The queue stops redelivering it after %s.", prose.Numbered(c.Queue.MaxDeliveries, "delivery", "deliveries")).do("Fix the worker. The queue then continues by itself.")
 	}
+	s.adviseRead(f, c, p, r.Offset)
 	text := "To dead-letter the record:"
 	if c.Queue.DeadLetter == "" {
 		text = "To drop the record; the queue keeps no dead letters:"

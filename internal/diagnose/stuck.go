@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // explainStuck adds a consumer whose members finish nothing in a partition.
@@ -65,8 +66,30 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	}
 	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
+		s.adviseRead(f, c, p, offset)
 		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
 			"consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+	}
+}
+
+// mostReads limits the commands that a finding offers for one record.
+const mostReads = 3
+
+// adviseRead adds the command that prints a record. It uses the consumer's filters, which its permissions cover. If the
+// record's subject is unknown, each filter for that stream gets a command.
+func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.ConsumerPartition, offset uint64) {
+	subjects, most := []string{">"}, mostReads
+	if subject := p.Oldest.GetSubject(); subject != "" && p.Oldest.Offset == offset {
+		subjects, most = []string{subject}, 1
+	} else if st := s.Named[p.Stream]; st != nil {
+		subjects = slices.Concat(st.Subjects, st.FormerSubjects)
+	}
+	text, at := "Read the record:", fmt.Sprint("offset:", offset)
+	for _, filter := range c.Filters {
+		if most > 0 && slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
+			f.do(text, "sub", filter, "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at, "--until", at)
+			text, most = "If that prints no record, try another of the consumer's filters:", most-1
+		}
 	}
 }
 
