@@ -171,6 +171,7 @@ func TestConsumerPause(t *testing.T) {
 		{"consumer resume billing", "consumer billing is not paused"},
 		{"consumer pause billing", "consumer billing is paused until it is resumed"},
 		{"consumer ls", "0 (paused)"},
+		{"top consumers", "0 (paused)"},
 		{"consumer show billing --json", `"paused": true`},
 		{"consumer pause billing --for 2d --json", `"paused_until": "`},
 		{"consumer resume billing", "consumer billing is resumed"},

@@ -133,6 +133,15 @@ test('publish', async (t) => {
   })
 })
 
+test('a paused consumer', async (t) => {
+  const node = await dev(t)
+  node.sh('tidewire pub orders x; tidewire sub orders --as billing --count 1; tidewire consumer pause billing')
+  const page = await open(t, node, 'consumers')
+  await page.getByText('none (paused)').waitFor()
+  await page.getByRole('link', { name: 'billing' }).click()
+  await page.getByText('until it is resumed').waitFor()
+})
+
 test('seek', async (t) => {
   const node = await dev(t)
   node.sh("seq 0 99 | tidewire pub orders.new -; tidewire sub 'orders.>' --as billing --count 60")

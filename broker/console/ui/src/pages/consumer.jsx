@@ -21,13 +21,16 @@ const place = {
 const progress = [place, numbers('Committed offset', (p) => p.position, count), ...lagColumns]
 const owner = {
   title: 'Member',
-  cell: (p) => <>{p.owner || '–'} {parseFloat(p.stalled) >= hangs && <Badge level="warning">no progress for {span(parseFloat(p.stalled))}</Badge>}</>,
+  cell: (p) => <>{p.owner || '–'} {parseFloat(p.stalled) >= hangs && !p.pausedUntil && <Badge level="warning">no progress for {span(parseFloat(p.stalled))}</Badge>}</>,
 }
 const positionColumns = [...progress, owner]
 const queueColumns = [...progress, numbers('In flight', (p) => p.inFlight, count), numbers('Waiting', (p) => p.waiting, count)]
 
 // latest returns the last of the times; undefined if one of them is missing.
 const latest = (times) => (times.every(Boolean) ? times.sort().at(-1) : undefined)
+
+// A pause without a duration ends in the year 9999.
+const pauseText = (end) => (end.startsWith('9999') ? 'until it is resumed' : `for another ${span(Math.max(until(end), 0))}`)
 
 export function Consumer({ params: { name = '' }, pulses }) {
   const got = usePoll(async (signal, previous) => {
@@ -48,6 +51,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
               <div class="card">
                 <Facts of={[
                   ['Kind', kindOf(c)],
+                  c.pausedUntil && ['Paused', pauseText(c.pausedUntil)],
                   ['Subjects', <code>{c.filters.join(' ')}</code>],
                   ['Members', c.members.join(', ') || 'none'],
                   ['Lag', `${c.lag?.atMost ? 'up to ' : ''}${counted(c.lag?.records ?? 0, 'record')}`],

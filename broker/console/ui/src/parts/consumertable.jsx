@@ -34,7 +34,7 @@ const columns = [
   { title: 'Name', class: 'cut', sort: (c) => c.name, cell: (c) => <a href={href('consumer', { name: c.name })} title={c.name}>{c.name}</a> },
   { title: 'Trouble', class: 'grow trouble', sort: rank, cell: trouble },
   ...lagColumns,
-  { ...numbers('Members', (c) => c.members.length, count), cell: (c) => c.members.length || 'none' },
+  { ...numbers('Members', (c) => c.members.length, count), cell: (c) => `${c.members.length || 'none'}${c.pausedUntil ? ' (paused)' : ''}` },
   { title: 'Kind', class: 'minor', sort: kindOf, cell: kindOf },
   { title: 'Subjects', class: 'minor cut', cell: (c) => <code>{c.filters.join(' ')}</code> },
 ]
