@@ -236,3 +236,28 @@ func TestApplySeveralFiles(t *testing.T) {
 		t.Errorf("the cluster has\n%s", got)
 	}
 }
+
+// Two consumers have the name billing, and one of them has several filters.
+func TestApplySeveralFilters(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	const groups = "streams: {a: , b: , c: }\nconsumers:\n  billing: [{filter: [b.x, a.x]}, {filter: c.x}]\n"
+	const file = groups + "  mail: {kind: queue, filter: [a.y, a.x, later.x]}\n"
+	c.typing(file).ok(applying()...)
+	exported := c.ok("export")
+	for _, want := range []string{"- filter: [a.x, b.x]\n", "- filter: c.x\n", "filter: [a.x, a.y, later.x]\n"} {
+		if !strings.Contains(exported, want) {
+			t.Errorf("the export lacks %q:\n%s", want, exported)
+		}
+	}
+	for _, same := range []string{file, exported} {
+		if out := c.typing(same).ok(applying("--prune")...); strings.Contains(out, "\nmade ") {
+			t.Errorf("%s changes something:\n%s", same, out)
+		}
+	}
+	c.typing(strings.Replace(file, "b.x, ", "", 1)).fails(1, applying(), "cannot change filter from a.x, b.x to a.x")
+	c.typing(file+"  loop: {kind: queue, filter: [a.x, b.x], dead_letter: b.x}").fails(78, applying(), "matches dead_letter")
+	c.typing(groups).ok(applying("--prune", "--yes")...)
+	if out := c.ok("consumer", "ls"); strings.Contains(out, "mail") || !strings.Contains(out, "billing") {
+		t.Errorf("after --prune:\n%s", out)
+	}
+}

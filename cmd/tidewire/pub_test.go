@@ -235,3 +235,22 @@ func TestPubJSONLines(t *testing.T) {
 		t.Errorf("the stream has %q", got)
 	}
 }
+
+func TestPubPlacement(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.ok("stream", "create", "a", "--partitions", "3")
+	c.typing("s\ns\ns\n").ok("pub", "a", "--spread")
+	for _, n := range []string{"0", "1", "2"} {
+		c.ok("pub", "a", n, "--key", "k", "--partition", n, "--expect-offset", "1")
+		c.typing(`{"value":"j"}`).ok("pub", "a", "--from-json", "--partition", n)
+		if got := c.ok("sub", "a", "--partition", n, "--no-follow"); got != "s\n"+n+"\nj\n" {
+			t.Errorf("partition %s has %q", n, got)
+		}
+	}
+	c.fails(1, strings.Fields("pub a x --partition 3"), "its partitions are 0 to 2")
+	c.fails(2, strings.Fields("pub a x --partition="), "--partition")
+	c.typing(`{"key":"k","value":"j"}`).fails(1, strings.Fields("pub a --from-json --spread"), "cannot be spread")
+	for _, flag := range []string{"--key", "--partition", "--expect-offset"} {
+		c.fails(2, []string{"pub", "a", "x", "--spread", flag, "0"}, "--spread excludes")
+	}
+}

@@ -255,3 +255,37 @@ func TestSubOfDeletedStream(t *testing.T) {
 		c.ok("stream", "rm", "h", "--purge", "--yes")
 	}
 }
+
+func TestSubSeveralFilters(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.typing("streams: {a: , b: , c: }\nconsumers: {g: [{filter: [a.x, b.x]}, {filter: c.x}]}").ok(applying()...)
+	for _, subject := range []string{"a.y", "a.x", "b.x", "c.x"} {
+		c.ok("pub", subject, subject)
+	}
+	c.fails(2, strings.Fields("sub a.x b.x"), "several filters need --as or --queue")
+	c.fails(2, strings.Fields("sub a.x b..x --as g"), "empty token")
+	c.fails(1, strings.Fields("sub a.x --as g --count 1"), "reads a.x and b.x, also", "each of these filters as an argument")
+	c.fails(1, strings.Fields("sub a.x b.x c.x --as g --count 1"), "also for other clients")
+	c.fails(1, strings.Fields("sub a.x,b.x --as g"), "give each as an argument with --as or --queue")
+	c.fails(1, strings.Fields("sub a.x b.x --as new --from 0"), "each has offsets of its own")
+	for _, flag := range []string{"--as=g", "--queue=q"} {
+		if got := c.ok("sub", "b.x", "a.x", flag, "--count", "2"); got != "a.x\nb.x\n" && got != "b.x\na.x\n" {
+			t.Errorf("%s reads %q", flag, got)
+		}
+	}
+
+	c.ok("consumer", "pause", "g", "--stream", "a")
+	if r := c.run("sub", "c.x", "--as", "g", "--count", "1"); r != (result{out: "c.x\n"}) {
+		t.Errorf("the other consumer with the name: %+v", r)
+	}
+	c.ok("pub", "a.x", "later")
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	p := spawn(t, "", "sub", "a.x", "b.x", "--as", "g", "--count", "1", "--server", c.env["TIDEWIRE_SERVER"])
+	const resume = "consumer resume g --stream a"
+	waitFor(t, "the note", func() bool { return strings.Contains(p.err.String(), resume) })
+	c.ok(strings.Fields(resume)...)
+	if got := p.line(); strings.TrimSpace(got) != "later" {
+		t.Errorf("after the pause: %q", got)
+	}
+	p.ends(0, "the consumer group g is paused")
+}

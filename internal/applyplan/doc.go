@@ -65,7 +65,7 @@ func (s *Stream) Filters() []string {
 type Consumer struct {
 	Name          string
 	Queue         bool
-	Filter        string
+	Filters       []string // sorted
 	AckWait       time.Duration
 	MaxDeliveries uint64
 	Backoff       []time.Duration

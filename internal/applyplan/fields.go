@@ -20,6 +20,7 @@ import (
 type field struct {
 	key   string
 	list  bool
+	bare  bool                    // a list with one element is written without brackets
 	free  bool                    // the value is the user's text, even if it looks like a number or a boolean
 	set   func(text string) error // for a list, it adds one element
 	texts func() []string         // empty for the default
@@ -98,7 +99,7 @@ func (c *Consumer) fields() []field {
 	}}
 	return []field{
 		either("kind", &c.Queue, true, "positions", "queue"),
-		word("filter", &c.Filter, validFilter),
+		{key: "filter", list: true, bare: true, free: true, set: c.addFilter, texts: func() []string { return c.Filters }},
 		ackWait,
 		count("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
 		backoff,
@@ -106,6 +107,18 @@ func (c *Consumer) fields() []field {
 		duration("expire", &c.Expire, longestWait),
 		either("from", &c.FromNext, true, "first", "next"),
 	}
+}
+
+func (c *Consumer) addFilter(filter string) error {
+	if len(c.Filters) == wire.MaxStreamSubjects {
+		return fmt.Errorf("a consumer can have at most %d", wire.MaxStreamSubjects)
+	}
+	i, found := slices.BinarySearch(c.Filters, filter)
+	if found {
+		return fmt.Errorf("%q is in the list twice", filter)
+	}
+	c.Filters = slices.Insert(c.Filters, i, filter)
+	return validFilter(filter)
 }
 
 func (c *Consumer) addBackoff(text string) error {

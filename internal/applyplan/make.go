@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -249,8 +250,8 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		reads, twice := after.streams(c.Filter), false
-		for _, at := range claims(c.Name, reads, c.Filter) {
+		reads, twice := after.streams(c.Filters...), false
+		for _, at := range claims(c.Name, reads, c.Filters...) {
 			twice, wanted[at] = twice || wanted[at], true
 			for _, has := range old[at] {
 				if lacking[has] {
@@ -266,7 +267,7 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0:
 		case len(reads) == 0:
-			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", c.Filter)
+			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", prose.SomeNames(c.Filters))
 		case c.DeadLetter != "" && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream captures that: add a stream", c.DeadLetter)
 		default:
@@ -294,7 +295,7 @@ func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool) (removals 
 		switch {
 		case !lacking[c] || foreignConsumer(c, exported) != "":
 		case stays[c.Name]:
-			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, c.Filters[0]))
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, prose.SomeNames(c.Filters)))
 		case c == all[0] && p.removes(t):
 			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
 		}

@@ -82,7 +82,7 @@ func TestForeignThingsStay(t *testing.T) {
 	now.Consumers = []*adminv1.Consumer{
 		{Name: "a.durable", Streams: []string{"a"}, Filters: []string{"a"}},
 		{Name: "mail.redrive", Streams: []string{"a"}, Filters: []string{"a"}},
-		{Name: "two", Streams: []string{"a"}, Filters: []string{"a.x", "a.y"}},
+		{Name: "kafka", Streams: []string{"a"}, Filters: []string{"a", "a.>"}},
 		{Name: "copy", Streams: []string{"mirror"}, Filters: []string{"mirror"}},
 	}
 	f, notes := Export(now)

@@ -265,11 +265,11 @@ func (r *reader) consumer(name string, n ast.Node) error {
 	c := Consumer{Name: name}
 	r.settings(n, "consumer "+name, c.fields())
 	switch {
-	case c.Filter == "":
+	case len(c.Filters) == 0:
 		return errors.New("it has no filter: say which subjects it reads, such as `filter: orders.>`")
 	case !c.Queue && (c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""):
 		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, or remove them")
-	case c.DeadLetter != "" && wire.Match(c.Filter, c.DeadLetter):
+	case c.DeadLetter != "" && overlap(c.Filters, c.DeadLetter):
 		return errors.New("its filter matches dead_letter, so its dead letters would come back to it: choose another subject")
 	}
 	c.normal()

@@ -116,6 +116,8 @@ func TestMistakes(t *testing.T) {
 		"streams: {\"a\\e\": }":                          `a\x1b`,
 		"streams:\n  a:\n---\nstreams:\n  a:":            "f:5: stream a is already defined at f:2",
 		"streams: \xff":                                  "f:1: it is not text in UTF-8",
+		"consumers: {a: {filter: []}}":                   "filter has no value",
+		"consumers: {a: {filter: [b, a, b]}}":            "in the list twice",
 		"consumers: {a: }":                               "it has no filter",
 		"consumers: {a: {filter: a, ack_wait: 1s}}":      "add `kind: queue`",
 		"consumers: {a: {filter: a, kind: work}}":        "neither positions nor queue",

@@ -84,32 +84,49 @@ func foreignStream(st *adminv1.Stream) string {
 	return ""
 }
 
-// exported returns the subjects of the streams that a file can create.
-func (now *State) exported() *subjectTree {
-	all := new(subjectTree)
+// exportedStreams are the streams that a file can create.
+type exportedStreams struct {
+	subjectTree
+	named map[string]*adminv1.Stream
+}
+
+func (now *State) exported() *exportedStreams {
+	all := &exportedStreams{named: map[string]*adminv1.Stream{}}
 	for _, st := range now.Streams {
 		if foreignStream(st) == "" {
 			all.add(st.Name, st.Subjects...)
+			all.named[st.Name] = st
 		}
 	}
 	return all
 }
 
 // foreignConsumer is foreignStream for a consumer.
-func foreignConsumer(c *adminv1.Consumer, exported *subjectTree) string {
+func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 	switch dead := c.Queue.GetDeadLetter(); {
 	case strings.HasSuffix(c.Name, ".redrive"):
 		return "it remembers the redrives of a queue"
 	case slices.ContainsFunc(c.Streams, func(stream string) bool { return strings.HasPrefix(c.Name, stream+".") }):
 		return "it has the name of a NATS consumer, STREAM.NAME"
-	case len(c.Filters) != 1:
-		return "it has several filters"
-	case !exported.overlaps(c.Filters[0]):
+	case !slices.ContainsFunc(c.Filters, exported.overlaps):
 		return "no exported stream captures its filter"
+	case len(c.Filters) > 1 && exported.mayBeKafka(c):
+		return "its filters list all subjects of a stream, as those of a Kafka group do"
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
 	}
 	return ""
+}
+
+// mayBeKafka reports whether a consumer has the filters that a Kafka client's commit gives it: all subjects of a stream.
+func (e *exportedStreams) mayBeKafka(c *adminv1.Consumer) bool {
+	within := func(some, all []string) bool {
+		return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
+	}
+	return c.Queue == nil && slices.ContainsFunc(c.Streams, func(name string) bool {
+		st := e.named[name]
+		return st != nil && within(st.Subjects, c.Filters) && within(c.Filters, slices.Concat(st.Subjects, st.FormerSubjects))
+	})
 }
 
 // overlap reports whether there is a subject that matches both one of some and one of others.
@@ -127,7 +144,7 @@ func (f *File) Reads(st *adminv1.Stream) bool {
 			subjects = append(subjects, s.Subjects...)
 		}
 	}
-	return slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return overlap(subjects, c.Filter) })
+	return slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return overlap(subjects, c.Filters...) })
 }
 
 // message returns a copy of the stream for a request, with only what a file describes.
@@ -140,7 +157,7 @@ func (s *Stream) message() *adminv1.Stream {
 }
 
 func consumerOf(c *adminv1.Consumer) Consumer {
-	out := Consumer{Name: c.Name, Queue: c.Queue != nil, Filter: strings.Join(c.Filters, " and "), AckWait: c.Queue.GetAckWait().AsDuration(),
+	out := Consumer{Name: c.Name, Queue: c.Queue != nil, Filters: slices.Sorted(slices.Values(c.Filters)), AckWait: c.Queue.GetAckWait().AsDuration(),
 		MaxDeliveries: uint64(c.Queue.GetMaxDeliveries()), DeadLetter: c.Queue.GetDeadLetter(), Expire: c.Expire.AsDuration()}
 	for _, d := range c.Queue.GetBackoff() {
 		out.Backoff = append(out.Backoff, d.AsDuration())

@@ -73,7 +73,7 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 		switch {
 		case len(values) == 0:
 			continue
-		case f.list:
+		case f.list && (len(values) > 1 || !f.bare):
 			fmt.Fprintf(b, "%s%s: [%s]\n", indent, f.key, strings.Join(values, ", "))
 		default:
 			fmt.Fprintf(b, "%s%s: %s\n", indent, f.key, values[0])

@@ -35,10 +35,10 @@ tidewire export writes such a file. Each section may be missing:
     shop:
       publish_bytes: 1MiB
 
-A stream has the keys ` + streamKeys() + `. A consumer has filter, expire and from (first
-or next). With kind: queue, it also has ack_wait, max_deliveries, backoff and dead_letter. A
-quota has the limits of tidewire quota set. A missing key means its default, but a stream
-keeps its partitions and replicas.
+A stream has the keys ` + streamKeys() + `. A consumer has filter (one or
+a list), expire and from (first or next). With kind: queue, it also has ack_wait,
+max_deliveries, backoff and dead_letter. A quota has the limits of tidewire quota set. A
+missing key means its default, but a stream keeps its partitions and replicas.
 
 Several -f, and several documents in a file, count as one file that defines each name once.
 Anchors and merge keys (<<) work within a document. Top-level keys that begin with x- are
@@ -144,7 +144,9 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 		}
 	}
 	for _, c := range want.Consumers {
-		a.WarnOfComma(c.Filter, "use a wildcard")
+		for _, filter := range c.Filters {
+			a.WarnOfComma(filter, "write a list, as in filter: [a, b]")
+		}
 	}
 	for _, r := range want.Rules {
 		a.WarnOfComma(r.Subject, "write a rule for each")

@@ -230,9 +230,11 @@ func consumerRisks(s *applyplan.Step) string {
 func mayUse(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
 	return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
-			_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: s.Consumer.Filter, DeadLetter: dead})
-			if err != nil && status.Code(err) != codes.Unimplemented { // at an older node, the step itself meets the error
-				return err
+			for _, filter := range s.Consumer.Filters {
+				_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: filter, DeadLetter: dead})
+				if err != nil && status.Code(err) != codes.Unimplemented { // at an older node, the step itself meets the error
+					return err
+				}
 			}
 		}
 		return nil

@@ -98,11 +98,12 @@ func putConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err
 		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
 	}
 	var member io.Closer
+	more := client.MoreFilters(c.Filters[1:]...)
 	if c.Queue {
-		member, err = cl.Queue(ctx, c.Name, c.Filter, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.OnDemand(),
+		member, err = cl.Queue(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.OnDemand(),
 			client.AckWait(c.AckWait), client.MaxDeliveries(int(c.MaxDeliveries)), client.Backoff(c.Backoff...), client.DeadLetter(c.DeadLetter))
 	} else {
-		member, err = cl.Consumer(ctx, c.Name, c.Filter, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.ManualCommit())
+		member, err = cl.Consumer(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.ManualCommit())
 	}
 	if err != nil {
 		return err

@@ -47,6 +47,9 @@ Two flags read JSON Lines. Both skip blank lines, and stop at an invalid one:
                {"subject":"orders.new","key":7,"id":"a1","headers":{"via":"web"},"value":{"n":2}}
                SUBJECT, --key, --ttl and --delay override the lines, and --header adds a header
 
+The key chooses the partition, or the subject if there is no key. --partition names one
+instead. --spread sends records without a key to all partitions, so they have no order.
+
 With --delay, work queues deliver the records after that time. Other readers get them at once.
 
 With --id, you can repeat the command after a failure, and no record is stored twice. Use the
@@ -66,6 +69,8 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
 type pub struct {
 	*cli.Connection
 	key          string
+	partition    uint32
+	spread       bool
 	headers      []string
 	batchRecords int
 	batchBytes   cli.ByteCount
@@ -100,6 +105,8 @@ func PubCommand(a *cli.App) *cobra.Command {
 	v.Connection = a.Connection(c)
 	f := c.Flags()
 	f.StringVar(&v.key, "key", "", "`KEY` of the records: those of one key stay in one partition, in order")
+	f.Uint32Var(&v.partition, "partition", 0, "publish to partition `N`, counted from 0, whatever the key is")
+	f.BoolVar(&v.spread, "spread", false, "spread records without a key over all partitions; they then have no order")
 	f.StringArrayVar(&v.headers, "header", nil, "`NAME=VALUE` beside each record; repeatable")
 	f.IntVar(&v.batchRecords, "batch-records", 0, "most records in a batch, 1 to 65535 (default 65535)")
 	f.Var(&v.batchBytes, "batch-bytes", "most bytes in a batch, up to 1MiB (default 256KiB)")
@@ -130,6 +137,8 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
 	case v.events && (v.whole || v.fromJSON || !fromInput):
 		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, as in --events < FILE"))
+	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):
+		return cli.Usage(c, errors.New("--spread excludes --key, --partition and --expect-offset, which apply to one partition"))
 	case v.whole && v.fromJSON:
 		return cli.Usage(c, errors.New("--whole and --from-json exclude each other"))
 	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
@@ -155,6 +164,11 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	}
 	v.atOffset = c.Flags().Changed("expect-offset")
 	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
+	if v.spread {
+		m.Partition = client.Spread()
+	} else if c.Flags().Changed("partition") {
+		m.Partition = client.ToPartition(v.partition)
+	}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
 		if !ok || name == "" {

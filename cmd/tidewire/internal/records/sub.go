@@ -54,7 +54,8 @@ oldest first.
 continues there, on any machine. Commands that run at the same time share the partitions.
 --queue NAME shares the records of a work queue. Each record goes to one reader, which
 acks it after printing it. With either flag, --from applies only to a new consumer group
-or queue. See tidewire consumer --help.
+or queue, and you can give several filters. All members must give the same ones, in any
+order. See tidewire consumer --help.
 
 Exit codes:
   0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
@@ -70,6 +71,7 @@ const subExample = `  tidewire sub orders.new
   tidewire sub 'orders.>' --from 10m
   tidewire sub 'orders.>' --no-follow --json > orders.json
   tidewire sub 'orders.>' --as billing
+  tidewire sub orders.new 'refunds.>' --as audit
   tidewire sub 'jobs.>' --queue workers --count 1
   tidewire sub '>' --format '%t %s %o %v\n' --from next
   tidewire sub 'orders.>' --from 2h --until 1h
@@ -99,12 +101,12 @@ type sub struct {
 func SubCommand(a *cli.App) *cobra.Command {
 	v := &sub{losses: map[string]bool{}}
 	c := &cobra.Command{
-		Use:     "sub FILTER",
+		Use:     "sub FILTER...",
 		Short:   "Read records, and those that follow",
 		Long:    subLong,
 		Example: subExample,
-		Args:    cobra.ExactArgs(1),
-		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
+		Args:    cobra.MinimumNArgs(1),
+		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args) },
 	}
 	v.Connection = a.ReadingConnection(c)
 	f := c.Flags()
@@ -128,9 +130,15 @@ func SubCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-func (v *sub) run(c *cobra.Command, filter string) error {
-	if err := wire.ValidFilter(filter); err != nil {
-		return cli.Usage(c, err)
+func (v *sub) run(c *cobra.Command, filters []string) error {
+	for _, filter := range filters {
+		if err := wire.ValidFilter(filter); err != nil {
+			return cli.Usage(c, err)
+		}
+	}
+	filter, shared := filters[0], v.as != "" || v.queue != ""
+	if len(filters) > 1 && !shared {
+		return cli.Usage(c, errors.New("several filters need --as or --queue; otherwise give one, in quotes if it has a wildcard"))
 	}
 	start, err := v.parseRange(c, time.Now())
 	if err != nil {
@@ -173,7 +181,9 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 		return cli.Usage(c, errors.New("--at-leader excludes --partition, and --until with an offset"))
 	}
 	if !v.quiet {
-		v.App.WarnOfComma(filter, cli.UseWildcard)
+		for _, filter := range filters {
+			v.App.WarnOfComma(filter, "use a wildcard, or give each as an argument with --as or --queue")
+		}
 	}
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
@@ -183,9 +193,9 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	}
 	defer cl.Close()
 	v.noteZone(ctx)
-	if v.as != "" || v.queue != "" {
+	if shared {
 		defer v.WatchLeaders(cl.Unreachable)()
-		return v.readShared(ctx, cl, filter, start, write)
+		return v.readShared(ctx, cl, slices.Compact(slices.Sorted(slices.Values(filters))), start, write)
 	}
 	if v.noFollow || v.last > 0 || v.onePartition() {
 		return v.readPresent(ctx, cl, filter, start, write)

@@ -64,3 +64,11 @@ func (v *sub) noteRestoring(ctx context.Context, streams []client.Stream) {
 		}
 	})
 }
+
+// notePause says why a member of a paused consumer gets no records. c may be nil.
+func (v *sub) notePause(c *adminv1.Consumer) {
+	if c.GetPausedUntil() != nil && !v.quiet {
+		fmt.Fprintf(v.App.Err, "note: the %s %s is paused, so the command waits; to resume it: tidewire consumer resume %[2]s --stream %s\n",
+			kindNames[c.Kind], c.Name, c.Streams[0])
+	}
+}

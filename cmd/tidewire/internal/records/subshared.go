@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -38,31 +40,28 @@ func (v *sub) checkShared(c *cobra.Command) error {
 	return wire.ValidConsumerName(name)
 }
 
-// readShared prints records as a member of a consumer or queue.
-func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte) error {
+// readShared prints records as a member of a consumer or queue. The filters are sorted.
+func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []string, start client.Start, write func([]byte, *client.Record) []byte) error {
 	asking, cancel := v.Request(ctx)
 	defer cancel()
-	var err error
-	if offset, number := strconv.ParseUint(v.from, 10, 64); number == nil {
-		var streams []client.Stream
-		if streams, err = v.servedStreams(asking, cl, filter); err == nil {
-			err = checkOffset(streams, filter, offset)
-		}
-	}
+	named, more := strings.Join(filters, " and "), client.MoreFilters(filters[1:]...)
+	var old *adminv1.Consumer
+	err := v.checkSharedOffset(asking, cl, filters)
 	if err == nil {
-		err = v.checkFilter(asking, cl, filter)
+		old = v.existing(asking, cl, filters)
+		err = checkFilters(old, filters)
 	}
 	var records iter.Seq2[client.Record, error]
 	var leave func() error
 	var changed string
 	if err == nil && v.queue != "" {
 		var q *client.Queue
-		if q, err = cl.Queue(asking, v.queue, filter, start); err == nil {
+		if q, err = cl.Queue(asking, v.queue, filters[0], more, start); err == nil {
 			records, leave, changed = v.worked(ctx, q), q.Close, q.Changed()
 		}
 	} else if err == nil {
 		var of *client.Consumer
-		if of, err = cl.Consumer(asking, v.as, filter, start); err == nil {
+		if of, err = cl.Consumer(asking, v.as, filters[0], more, start); err == nil {
 			records, leave, changed = v.consumed(ctx, of), of.Close, of.Changed()
 		}
 	}
@@ -70,44 +69,76 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 		return err
 	}
 	if err != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: err}
 	}
-	if changed != "" { // checkFilter got no answer, or another program was faster
+	if changed != "" { // the admin API did not answer, or another client was faster
 		fmt.Fprintln(v.App.Err, "note:", changed)
 	}
-	v.sayIfNone(asking, cl, filter)
-	err = v.read(ctx, filter, records, write)
+	v.notePause(old)
+	for _, filter := range filters {
+		v.sayIfNone(asking, cl, filter)
+	}
+	err = v.read(ctx, named, records, write)
 	if left := leave(); err == nil && left != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: left}
 	}
 	return err
 }
 
-// checkFilter refuses another filter than that of a consumer that exists, because the filter would change for all programs that use it.
-func (v *sub) checkFilter(ctx context.Context, cl *client.Client, filter string) error {
-	name := cmp.Or(v.as, v.queue)
-	one, err := v.Consumer(ctx, "", name)
-	if err != nil || slices.Equal(one.Filters, []string{filter}) {
-		return nil // the node says what else is wrong
+// checkSharedOffset is checkOffset for the streams of all filters, if --from is an offset.
+func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters []string) error {
+	offset, notNumber := strconv.ParseUint(v.from, 10, 64)
+	if notNumber != nil {
+		return nil
 	}
-	if len(one.Streams) > 1 && slices.Contains(one.Filters, filter) { // the other filters may be those of another team
-		if streams, err := cl.Streams(ctx); err != nil || !sharesStream(filter, one.Filters, streams) {
+	all := map[uint64]client.Stream{}
+	for _, filter := range filters {
+		streams, err := v.servedStreams(ctx, cl, filter)
+		if err != nil {
 			return err
 		}
+		for _, st := range streams {
+			all[st.ID] = st
+		}
 	}
-	reads, todo := strings.Join(one.Filters, " and "), "give another name: this command takes only one filter"
-	if len(one.Filters) == 1 {
-		todo = "give " + reads + ", or another name"
-	}
-	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + filter, Todo: todo,
-		Err: fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[one.Kind], name, reads)}
+	return checkOffset(slices.Collect(maps.Values(all)), strings.Join(filters, " and "), offset)
 }
 
-// sharesStream reports whether filter and another one of all select the same stream.
-func sharesStream(filter string, all []string, streams []client.Stream) bool {
-	return slices.ContainsFunc(streams, func(st client.Stream) bool {
-		return captures(&st, filter) && slices.ContainsFunc(all, func(f string) bool { return f != filter && captures(&st, f) })
+// existing returns the consumer that the command is about to join, or nil if it is new or the admin API does not tell.
+// If several consumers have the name, it chooses one whose stream the filters select.
+func (v *sub) existing(ctx context.Context, cl *client.Client, filters []string) *adminv1.Consumer {
+	one, err := v.Consumer(ctx, "", cmp.Or(v.as, v.queue))
+	if err != nil || len(one.Streams) < 2 {
+		return one // the join says what else is wrong
+	}
+	// After an error below, the caller compares the filters of all consumers with the name, which is safe.
+	streams, _ := cl.Streams(ctx)
+	i := slices.IndexFunc(streams, func(st client.Stream) bool {
+		return slices.ContainsFunc(filters, func(f string) bool { return captures(&st, f) }) && slices.Contains(one.Streams, st.Name)
 	})
+	if i >= 0 {
+		_ = v.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+			got, err := s.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: streams[i].Name})
+			one = cmp.Or(got.GetConsumer(), one)
+			return err
+		})
+	}
+	return one
+}
+
+// checkFilters refuses other filters than those of an existing consumer, because they would change for all its clients.
+func checkFilters(old *adminv1.Consumer, filters []string) error {
+	if old == nil || slices.Equal(slices.Sorted(slices.Values(old.Filters)), filters) {
+		return nil
+	}
+	reads := strings.Join(old.Filters, " and ")
+	give := reads
+	if len(old.Filters) > 1 {
+		give = "each of these filters as an argument"
+	}
+	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + strings.Join(filters, " and "),
+		Err:  fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[old.Kind], old.Name, reads),
+		Todo: "give " + give + ", or another name"}
 }
 
 var kindNames = map[string]string{"positions": "consumer group", "queue": "queue"}
