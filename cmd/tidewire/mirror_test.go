@@ -99,3 +99,26 @@ func TestMirrorFollows(t *testing.T) {
 	p.signal(os.Interrupt)
 	p.ends(0, "is still a mirror")
 }
+
+func TestMirrorCopiesFiltersAndPauses(t *testing.T) {
+	source := clitest.StartNode(t, t.TempDir(), true)
+	from, to := newCLI(t, source), newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	for _, subject := range []string{"events.a", "events.b", "events.c", "events.a", "another.b"} {
+		from.ok("pub", subject, subject)
+	}
+	for name, flag := range map[string]string{"audit": "--as", "work": "--queue"} {
+		read := []string{"sub", "another.a", "events.a", "events.c", flag, name, "--count"}
+		from.ok(append(read, "1")...)
+		for _, step := range []string{"pause", "pause --for 2d", "resume"} {
+			from.ok(strings.Fields("consumer " + step + " " + name)...)
+			to.ok("mirror", "events", "--from", source.Addr().String(), "--once")
+			got := to.ok("consumer", "show", name, "--json")
+			if strings.Contains(got, `"paused": true`) != (step != "resume") || strings.Contains(got, "paused_until") != (step == "pause --for 2d") {
+				t.Fatalf("after %s, the copy is %s", step, got)
+			}
+		}
+		if got := to.ok(append(read, "2")...); got != "events.c\nevents.a\n" {
+			t.Errorf("%s reads %q at the target", name, got)
+		}
+	}
+}

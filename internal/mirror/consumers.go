@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -76,7 +77,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			return err
 		}
 	}
-	return stale
+	return cmp.Or(m.copyPause(ctx, c, &has), stale)
 }
 
 // positionOf returns where a consumer of the source belongs in a partition of the target.
@@ -149,14 +150,15 @@ func (m *Mirror) createNative(ctx context.Context, c *Consumer) (err error) {
 	defer cancel()
 	var member io.Closer
 	filter, expire := c.Native.Filters[0], client.ExpireAfter(c.Native.Expire.AsDuration())
+	more := client.MoreFilters(c.Native.Filters[1:]...)
 	if q := c.Native.Queue; q == nil {
-		member, err = m.Target.Client.Consumer(ctx, c.Name, filter, client.FromFirst(), client.ManualCommit(), expire)
+		member, err = m.Target.Client.Consumer(ctx, c.Name, filter, more, client.FromFirst(), client.ManualCommit(), expire)
 	} else {
 		var backoff []time.Duration
 		for _, d := range q.Backoff {
 			backoff = append(backoff, d.AsDuration())
 		}
-		member, err = m.Target.Client.Queue(ctx, c.Name, filter, client.FromFirst(), client.OnDemand(), expire, client.AckWait(q.AckWait.AsDuration()),
+		member, err = m.Target.Client.Queue(ctx, c.Name, filter, more, client.FromFirst(), client.OnDemand(), expire, client.AckWait(q.AckWait.AsDuration()),
 			client.MaxDeliveries(int(q.MaxDeliveries)), client.Backoff(backoff...), client.DeadLetter(q.DeadLetter))
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok && !e.Retriable && e.Code != wire.CodeUnknownStream {

@@ -154,7 +154,7 @@ func (s *tidewireSource) Consumers(ctx context.Context) ([]Consumer, error) {
 		if len(c.Positions) == 0 {
 			continue
 		}
-		if ofNATS := c.Native.Queue != nil && strings.HasPrefix(name, s.name+"."); ofNATS || len(c.Native.Filters) != 1 {
+		if ofNATS := c.Native.Queue != nil && strings.HasPrefix(name, s.name+"."); ofNATS || len(c.Native.Filters) == 0 {
 			c.Native = nil // the admin API does not tell all its settings
 		}
 		all = append(all, c)
