@@ -28,7 +28,7 @@ func getBuffer(n int) *buffer {
 		buf.b = buf.b[:n]
 		return buf
 	}
-	step := 1 << (class - 4) // not the full size of the class, because a program that keeps records keeps the whole buffer
+	step := 1 << (class - 4) // not the full size of the class, because an application that keeps records keeps the whole buffer
 	return &buffer{b: make([]byte, n, (n+step-1)&^(step-1)), class: int8(class)}
 }
 

@@ -29,7 +29,7 @@ func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
 	}
 }
 
-// errCaughtUp ends an iteration without an error for the program.
+// errCaughtUp ends an iteration without an error for the application.
 var errCaughtUp = errors.New("client: caught up")
 
 // backlog says what CatchUp still has to yield.

@@ -22,8 +22,8 @@ const DefaultPort = "7420"
 // one for requests about the cluster, others to the leaders of the partitions that it publishes
 // to, and to replicas of the partitions that it reads. All methods are safe for concurrent use.
 //
-// If a connection is lost, the client reconnects by itself. Meanwhile calls wait until their context ends. The
-// client also leaves a node that is cut off from the other nodes.
+// If a connection is lost, the client reconnects by itself. Meanwhile calls wait until their context ends. The client
+// also leaves a node that is partitioned from the other nodes.
 type Client struct {
 	cfg       config
 	shared    bool // it runs inside a node, for many callers

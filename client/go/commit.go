@@ -24,7 +24,7 @@ func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 			}
 			p := of.kind.(*consumerPart)
 			if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
-				failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record comes again", r.Offset, of)
+				failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered", r.Offset, of)
 				continue
 			}
 			goals = append(goals, commitGoal{p, p.turn, r.Offset + 1})
@@ -114,8 +114,9 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	return failed
 }
 
-// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The program then gets the record
-// again. That it has finished the first copy says nothing about the older records that came again after it.
+// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The
+// application then gets the record again. That it has finished the first copy says nothing about the older records that
+// came again after it.
 func (p *consumerPart) outdatedLocked(r *Record) bool {
 	return r.turn != 0 && r.turn != p.turn+1 && r.Offset >= p.committed
 }

@@ -8,14 +8,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// PublishAt does what Publish does, but stores the record only if it gets exactly this offset in its partition. So the program knows
-// that nobody has published there since it read the record before. If several programs try the same offset, one of them succeeds. The offset
-// belongs to the partition that the key chooses, which may be another one after the stream got more partitions.
+// PublishAt does what Publish does, but stores the record only if it gets exactly this offset in its partition. So the
+// application knows that nobody has published there since it read the record before. If several applications try the
+// same offset, one of them succeeds. The offset belongs to the partition that the key chooses, which may be another one
+// after the stream got more partitions.
 //
 // Otherwise the error is ErrUnexpectedOffset. Its Value is the offset that the record would have got, and nothing is stored.
 //
-// After ErrUnknownOutcome, the program can call PublishAt again with the same message. If the message has an ID and is stored, the Ack says
-// that it is a duplicate. Without an ID, the error is ErrUnexpectedOffset, and the program must look at the record to see whose it is.
+// After ErrUnknownOutcome, the application can call PublishAt again with the same message. If the message has an ID and
+// is stored, the Ack says that it is a duplicate. Without an ID, the error is ErrUnexpectedOffset, and the application
+// must look at the record to see whose it is.
 func (c *Client) PublishAt(ctx context.Context, m Message, offset uint64) (Ack, error) {
 	return c.publishAndWait(ctx, &m, &terms{id: wire.IDOf(m.ID), atOffset: true, offset: offset})
 }
@@ -58,7 +60,7 @@ func termsOf(m *Message) *terms {
 
 var errNoConditions = &Error{
 	Code:    wire.CodeUnsupported,
-	Message: "the node is too old for ids of messages and for PublishAt: update it",
+	Message: "the node is too old for ids of messages and for PublishAt: upgrade it",
 }
 
 // conditions reports whether the node knows ids of records and conditions of batches.

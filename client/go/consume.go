@@ -48,8 +48,8 @@ func (p *positions) add(key partitionKey, stream string, next uint64) *position 
 }
 
 // Positions returns the position of the iteration in each partition. This is the offset after the last delivered
-// record, which is the one that the program is handling now. Before the first record, it is the offset where the
-// subscription began. If the program saves the positions after it has handled a record, FromPositions continues
+// record, which is the one that the application is handling now. Before the first record, it is the offset where the
+// subscription began. If the application saves the positions after it has handled a record, FromPositions continues
 // with the next record. A partition that is created later is included from its first record on.
 func (s *Subscription) Positions() []Position {
 	s.positions.mu.Lock()
@@ -67,8 +67,8 @@ func (s *Subscription) Positions() []Position {
 	return out
 }
 
-// cursor is the place of an iteration in the frames that have arrived. If a program
-// leaves an iteration, the next one continues after the last delivered record.
+// cursor is the place of an iteration in the frames that have arrived. If an application leaves an iteration, the next
+// one continues after the last delivered record.
 type cursor struct {
 	s       *Subscription
 	taken   []item // from Subscription.queue
@@ -124,15 +124,15 @@ var errIterating = errors.New("tidewire: the subscription is being iterated alre
 // All yields the records as they arrive. It ends when ctx ends, when the subscription or the client is closed, or when
 // the loop ends. A later All continues after the last record that was yielded. Only one goroutine at a time may iterate.
 //
-// The program may keep the records, unless the subscription has LentRecords.
+// The application may keep the records, unless the subscription has LentRecords.
 //
-// An error comes with an empty Record. After these errors the program can continue the loop:
+// An error comes with an empty Record. After these errors the application can continue the loop:
 //
 //   - ErrOffsetRange: retention removed records before they were read. Value is the offset at which reading continues.
-//   - ErrDataLoss: records are damaged. Value is the first offset after them.
+//   - ErrDataLoss: records are corrupt. Value is the first offset after them.
 //   - ErrUnknownStream: a stream was deleted. Reading continues with the other streams that the filter matches, and with
 //     this one if it is undeleted.
-//   - ErrChecksum: a batch arrived damaged more than once. The client requests it again.
+//   - ErrChecksum: a batch arrived corrupt more than once. The client requests it again.
 //   - ErrMalformed: the producer of these records encoded them wrongly. Reading continues after them.
 //
 // Any other error ends the iteration, including that of ctx. ErrOffsetRange also ends it if the
@@ -425,10 +425,10 @@ func (c *cursor) damaged(err error) error {
 	if unreadable, ok := err.(*unreadableError); ok {
 		return unreadable.error
 	}
-	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived damaged: %w", c.pos.stream, c.header.Partition, c.base, publicError(err))
+	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived corrupt: %w", c.pos.stream, c.header.Partition, c.base, publicError(err))
 	again := c.damage.key == c.pos.key && c.damage.offset == c.base
 	c.damage.key, c.damage.offset = c.pos.key, c.base
-	c.s.c.cfg.logger.Warn("requesting damaged records again", "error", err)
+	c.s.c.cfg.logger.Warn("requesting corrupt records again", "error", err)
 	c.dropFrame()
 	c.dropTaken()
 	c.s.restart()

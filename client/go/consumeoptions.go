@@ -56,20 +56,21 @@ func (f memberFunc) queue(c *consumeConfig)    { f(c) }
 // records after its loop has asked for the next one, for example in other goroutines.
 func ManualCommit() ConsumerOption { return consumerFunc(func(c *consumeConfig) { c.manual = true }) }
 
-// RecordTimeout sets how long the program may work on one record before its loop asks for the next one. After that it leaves the consumer, so
-// that other programs get its partitions and this record. The iteration then ends with ErrNotHeld. By default a program that hangs keeps its
-// partitions.
+// RecordTimeout sets how long the application may work on one record before its loop asks for the next one. After that
+// it leaves the consumer, so that other applications get its partitions and this record. The iteration then ends with
+// ErrNotHeld. By default an application that hangs keeps its partitions.
 func RecordTimeout(d time.Duration) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.recordTime = d })
 }
 
-// SessionTime sets how long the cluster waits for a program that it does not hear from, before others get its records. Default 10 s, at least
-// 3 s. If a program ends, or its connection, others get the records at once.
+// SessionTime sets how long the cluster waits for an application that it does not hear from, before others get its
+// records. Default 10 s, at least 3 s. If an application ends, or its connection, others get the records at once.
 func SessionTime(d time.Duration) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.session = d })
 }
 
-// ExpireAfter makes the cluster forget the consumer or queue when no program has used it for this time. By default it never does.
+// ExpireAfter makes the cluster forget the consumer or queue when no application has used it for this time. By default
+// it never does.
 func ExpireAfter(d time.Duration) MemberOption {
 	return memberFunc(func(c *consumeConfig) {
 		c.settings.Expire = d
@@ -83,12 +84,14 @@ func MoreFilters(filters ...string) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.settings.Filters = append(c.settings.Filters, filters...) })
 }
 
-// JoinAll makes Client.Consumer and Client.Queue wait until the leaders of all partitions have accepted the program. All of them then have
-// the consumer with its settings. By default the calls return after the first leader, and the client joins the others in the background.
+// JoinAll makes Client.Consumer and Client.Queue wait until the leaders of all partitions have accepted the
+// application. All of them then have the consumer with its settings. By default the calls return after the first
+// leader, and the client joins the others in the background.
 func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinAll = true }) }
 
-// AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend gives more time for one
-// record. A record may wait in the client for up to a quarter of this time before the program gets it.
+// AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend
+// gives more time for one record. A record may wait in the client for up to a quarter of this time before the
+// application gets it.
 func AckWait(d time.Duration) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.AckWait = d
@@ -122,12 +125,13 @@ func DeadLetter(subject string) QueueOption {
 	})
 }
 
-// MaxInFlight limits how many records of one partition the program may have at a time without an answer. Default 4096. The client begins with one and asks
-// for more as long as the program takes them quickly, so slow programs do not keep records from others.
+// MaxInFlight limits how many records of one partition the application may have at a time without an answer. Default
+// 4096. The client begins with one and asks for more as long as the application takes them quickly, so slow
+// applications do not keep records from others.
 func MaxInFlight(n int) QueueOption { return queueFunc(func(c *consumeConfig) { c.maxInFlight = n }) }
 
-// OnDemand makes the queue send only the records that Fetch, All or Each ask for, and none ahead. So no record waits in a program that does
-// other things. The queue delivers faster without it.
+// OnDemand makes the queue send only the records that Fetch, All or Each ask for, and none ahead. So no record waits in
+// an application that does other things. The queue delivers faster without it.
 func OnDemand() QueueOption { return queueFunc(func(c *consumeConfig) { c.onDemand = true }) }
 
 // minSession allows for three pings, of which two may be late.

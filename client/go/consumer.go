@@ -12,14 +12,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// commitInterval is how long a position may wait until it is committed automatically. After a crash, a program repeats at most the records
-// of this time, and those that it was working on.
+// commitInterval is how long a position may wait until it is committed automatically. After a crash, an application
+// repeats at most the records of this time, and those that it was working on.
 const commitInterval = 200 * time.Millisecond
 
-// Consumer reads records, and the cluster remembers how far it has come. All programs that use the same name share the partitions: each
-// partition belongs to one of them at a time. When a program stops, others continue where it was.
+// Consumer is a member of a consumer group, whose committed offsets the cluster stores. All applications that use the
+// same name share the partitions: each partition belongs to one of them at a time. When an application stops, others
+// continue where it was.
 //
-// The records of one partition come in order. After a failure some records may come again, and then all later ones of their partition do too.
+// The records of one partition come in order. After a failure some records may be redelivered, and then so are all
+// later ones of their partition.
 type Consumer struct {
 	m        *member
 	manual   bool
@@ -30,12 +32,12 @@ type Consumer struct {
 	damage  damage
 	batch   *recordBatch // that EachBatch collects, or has passed to its handler; nil: none
 
-	// The frame that the program reads. The iterating goroutine changes part and turn with the lock of the member.
+	// The frame that the application reads. The iterating goroutine changes part and turn with the lock of the member.
 	part     *consumerPart // nil: none
 	turn     uint64        // of part, when the frame began
-	next     atomic.Uint64 // offset after the last record that the program got
-	finished atomic.Uint64 // offset after the last record that the program has finished
-	void     atomic.Bool   // the program must not get the rest of the frame
+	next     atomic.Uint64 // offset after the last record that the application got
+	finished atomic.Uint64 // offset after the last record that the application has finished
+	void     atomic.Bool   // the application must not get the rest of the frame
 
 	// Guarded by the lock of the member.
 	timer       *time.Timer  // commits positions; nil: there are none
@@ -45,13 +47,14 @@ type Consumer struct {
 	rebalance
 }
 
-// Consumer joins the consumer with this name, and creates it if there is none. It reads the records whose subject matches filter. A new
-// consumer begins with the oldest record that is still stored, or at the given Start. Otherwise reading continues where the members of the
-// consumer were. The filter belongs to the consumer. It can only change while no other program uses the consumer, and Consumer.Changed tells of that.
+// Consumer joins the consumer group with this name, and creates it if there is none. It reads the records whose subject
+// matches filter. A new consumer begins with the oldest record that is still stored, or at the given Start. Otherwise
+// reading continues where the members of the consumer were. The filter belongs to the consumer. It can only change
+// while no other application uses the consumer, and Consumer.Changed tells of that.
 //
-// A record is finished when the loop over All asks for the next one. The client commits finished records by itself, within a fifth of a second and
-// when the program calls Close. So a program that crashes repeats a few records and misses none. With ManualCommit, only
-// CommitRecords and CommitAll commit.
+// A record counts as processed when the loop over All asks for the next one. The client commits processed records by
+// itself, within a fifth of a second and when the application calls Close. So an application that crashes repeats a few
+// records and misses none. With ManualCommit, only CommitRecords and CommitAll commit.
 //
 //	c, err := cl.Consumer(ctx, "billing", "orders.>")
 //	defer c.Close()
@@ -60,12 +63,12 @@ type Consumer struct {
 //			return err
 //		}
 //		if err := bill(rec); err != nil {
-//			return err // this record comes again
+//			return err // this record is redelivered
 //		}
 //	}
 //
-// Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if a program uses the consumer with another filter, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
-// the error of ctx.
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if an application uses the consumer with
+// another filter, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
 func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...ConsumerOption) (*Consumer, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession}
 	for _, o := range opts {
@@ -80,7 +83,7 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	if d := cfg.recordTime; d > 0 {
 		out.overtime = func() func() bool {
 			return time.AfterFunc(d, func() {
-				m.end(notHeld("the program has worked on a record for %s, so it has left consumer %s", d, name))
+				m.end(notHeld("the application has worked on a record for %s, so it has left consumer %s", d, name))
 			}).Stop
 		}
 	}
@@ -92,15 +95,16 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	return out, nil
 }
 
-// All yields the records of the partitions that belong to this program at present, as they arrive. It ends when ctx ends, when the consumer
-// or the client is closed, or when the loop ends. Only one goroutine at a time may iterate. The program may keep the records.
+// All yields the records of the partitions that belong to this application at present, as they arrive. It ends when ctx
+// ends, when the consumer or the client is closed, or when the loop ends. Only one goroutine at a time may iterate. The
+// application may keep the records.
 //
 // If the application leaves the loop, its last record is not processed. A later All or Each begins with that record,
 // unless the application commits it first. With ManualCommit, leaving the loop only ends a batch: a later All continues
 // after the last record. A panic in the loop fails the record in both modes, as an error in Each does.
 //
-// An error comes with an empty Record. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
-// continue the loop, as with Subscription.All. Any other error ends the iteration.
+// An error comes with an empty Record. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and
+// ErrMalformed the application can continue the loop, as with Subscription.All. Any other error ends the iteration.
 func (c *Consumer) All(ctx context.Context) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) { c.iterate(ctx, false, yield) }
 }
@@ -166,7 +170,7 @@ func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err 
 	return true, false, nil
 }
 
-// yield gives a record to the program.
+// yield gives a record to the application.
 func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
 	if c.overtime != nil {
 		defer c.overtime()()
@@ -235,7 +239,7 @@ func (c *Consumer) beginFrameLocked(d delivered) {
 	c.commitSoonLocked()
 }
 
-// endFrameLocked adds what the program did with the frame to the partition.
+// endFrameLocked adds what the application did with the frame to the partition.
 func (c *Consumer) endFrameLocked() {
 	p := c.part
 	if p == nil {
@@ -261,7 +265,7 @@ func (c *Consumer) endFrameLocked() {
 	c.commitSoonLocked()
 }
 
-// commitSoonLocked makes the client commit what the program has finished, after a moment.
+// commitSoonLocked makes the client commit what the application has finished, after a moment.
 func (c *Consumer) commitSoonLocked() {
 	if !c.manual && c.timer == nil && c.m.err == nil {
 		c.timer = time.AfterFunc(commitInterval, func() {
@@ -283,16 +287,16 @@ func (c *Consumer) commitLocked() {
 }
 
 func (p *consumerPart) lostError() error {
-	return notHeld("this member has lost its place in %s: the records that were not committed come again", p)
+	return notHeld("this member has lost its place in %s: the records that were not committed are redelivered", p)
 }
 
 func notHeld(format string, args ...any) error {
 	return &Error{Code: wire.CodeNotHeld, Message: fmt.Sprintf(format, args...)}
 }
 
-// Close commits the records that are finished, unless the consumer has ManualCommit, and leaves the consumer. Other members take over the partitions
-// at once. The iteration ends with ErrSubscriptionClosed. An error means that the last commit may not be stored, so that some records
-// come again.
+// Close commits the processed records, unless the consumer has ManualCommit, and leaves the consumer. Other members
+// take over the partitions at once. The iteration ends with ErrSubscriptionClosed. An error means that the last commit
+// may not be stored, so that some records are redelivered.
 //
 // Close first calls the function of OnRevoked, unless an iteration is running, and also returns its error.
 func (c *Consumer) Close() error {

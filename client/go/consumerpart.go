@@ -15,8 +15,8 @@ type consumerPart struct {
 	recalled  bool     // the node wants it back
 	fenced    bool     // another member may have had it since this one did, so this one begins where the node says
 	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
-	next      uint64   // offset after the last record that the program got
-	finished  uint64   // offset after the last record that the program has finished
+	next      uint64   // offset after the last record that the application got
+	finished  uint64   // offset after the last record that the application has finished
 	yielded   uint64   // as next, but without the records that the filter left out after the last one
 	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
 	unsent    uint64   // offset after the last record whose results Forward could not publish
@@ -29,7 +29,8 @@ type consumerPart struct {
 	expiry *time.Timer // see expireLocked
 }
 
-// progressLocked returns how far the program is: the offsets after the last record that it got, and after the last one that it has finished.
+// progressLocked returns how far the application is: the offsets after the last record that it got, and after the last
+// one that it has finished.
 func (p *consumerPart) progressLocked() (next, finished uint64) {
 	next, finished = p.next, p.finished
 	if p.c.part == p && p.c.turn == p.turn {
@@ -41,7 +42,7 @@ func (p *consumerPart) progressLocked() (next, finished uint64) {
 	return next, finished
 }
 
-// yieldedLocked returns the offset after the last record that the program got.
+// yieldedLocked returns the offset after the last record that the application got.
 func (p *consumerPart) yieldedLocked() uint64 {
 	if next := p.c.next.Load(); p.c.part == p && p.c.turn == p.turn && next > p.next {
 		return next
@@ -49,7 +50,7 @@ func (p *consumerPart) yieldedLocked() uint64 {
 	return p.yielded
 }
 
-// fenceLocked notes that the member has lost its place. The records that are not committed come again.
+// fenceLocked notes that the member has lost its place. The records that are not committed are redelivered.
 func (p *consumerPart) fenceLocked() {
 	if yielded := p.yieldedLocked(); yielded > p.committed {
 		p.dropped = yielded
@@ -72,7 +73,8 @@ func (p *consumerPart) commitLocked() {
 	p.commits = append(p.commits, to)
 }
 
-// releaseLocked returns the partition if the node wants it back and the program has finished all records that it got.
+// releaseLocked returns the partition if the node wants it back and the application has finished all records that it
+// got.
 func (p *consumerPart) releaseLocked() {
 	_, awaitsCallback := p.c.reported[p]
 	if next, finished := p.progressLocked(); p.recalled && finished >= next && !awaitsCallback {
@@ -104,7 +106,7 @@ func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {
 func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
-		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the program continues where it was
+		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
 			p.next, p.finished, p.yielded = o.Offset, o.Offset, o.Offset
 			if p.known {
 				p.turn++
@@ -136,7 +138,7 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 	return protocolError("OWNERSHIP %d of a partition that the member has: %t", o.Change, p.owned)
 }
 
-// stopLocked keeps the program from getting the rest of the frame that it reads.
+// stopLocked keeps the application from getting the rest of the frame that it reads.
 func (p *consumerPart) stopLocked() {
 	if p.c.part == p {
 		p.c.void.Store(true)
@@ -153,7 +155,7 @@ func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, erro
 		return nil, protocolError("RECORDS of a partition that the member does not have")
 	}
 	p.received = max(p.received, d.header.Next)
-	if next, _ := p.progressLocked(); d.header.Next <= next { // the program got them on an earlier session
+	if next, _ := p.progressLocked(); d.header.Next <= next { // the application got them on an earlier session
 		return nil, nil
 	}
 	return d, nil

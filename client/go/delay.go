@@ -6,7 +6,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-var errNoDelays = &Error{Code: wire.CodeUnsupported, Message: "the node is too old for delays, and its queues would deliver the record at once: update it"}
+var errNoDelays = &Error{Code: wire.CodeUnsupported, Message: "the node is too old for delays, and its queues would deliver the record at once: upgrade it"}
 
 func (cn *conn) delays() bool { return cn.welcome.Features&wire.FeatureDelays != 0 }
 

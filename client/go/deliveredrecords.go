@@ -104,7 +104,7 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 
 func (c *deliveredRecords) damaged(err error) error {
 	c.runs, c.batches = nil, nil
-	return &Error{Code: wire.CodeBadChecksum, Message: fmt.Sprintf("records of %s from offset %d on arrived damaged", c.d.session.p, c.base), Err: err}
+	return &Error{Code: wire.CodeBadChecksum, Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base), Err: err}
 }
 
 func (c *deliveredRecords) unreadable(first uint64, err error) error {
@@ -112,14 +112,14 @@ func (c *deliveredRecords) unreadable(first uint64, err error) error {
 		Message: fmt.Sprintf("the records of %s from offset %d to %d were published malformed", c.d.session.p, max(first, c.from), c.base-1)}
 }
 
-// damage remembers where a frame arrived damaged.
+// damage remembers where a frame arrived corrupt.
 type damage struct {
 	p      *memberPart
 	offset uint64
 }
 
-// check handles an error of deliveredRecords.next. If records arrived damaged, the node sends them again. check returns the error that the program
-// must get: for damaged records only if the same place was damaged before.
+// check handles an error of deliveredRecords.next. If records arrived corrupt, the node sends them again. check returns
+// the error that the application must get: for corrupt records only if the same place was corrupt before.
 func (d *damage) check(c *deliveredRecords, err error) error {
 	if !errors.Is(err, ErrChecksum) {
 		return err
@@ -127,7 +127,7 @@ func (d *damage) check(c *deliveredRecords, err error) error {
 	p := c.d.session.p
 	again := d.p == p && d.offset == c.base
 	d.p, d.offset = p, c.base
-	p.m.c.cfg.logger.Warn("requesting damaged records again", "error", err)
+	p.m.c.cfg.logger.Warn("requesting corrupt records again", "error", err)
 	p.m.mu.Lock()
 	c.d.session.restartLocked(false)
 	p.m.mu.Unlock()

@@ -6,8 +6,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Delivery is a record of a queue that this program has to process and to answer. Its methods do not wait: the client collects answers and sends
-// them together. Queue.Flush waits until they are stored. Only the first answer counts.
+// Delivery is a record of a queue that this application has to process and to answer. Its methods do not wait: the
+// client collects answers and sends them together. Queue.Flush waits until they are stored. Only the first answer
+// counts.
 type Delivery struct {
 	Record
 	// Deliveries says how often the queue has delivered the record, with this time. The first delivery has 1. After a failure of a node it
@@ -27,7 +28,7 @@ func (d Delivery) Nak(delay time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Delay: wholeMs(delay)})
 }
 
-// Extend tells the queue that the program needs more time: until d from now, or for another AckWait if d is 0.
+// Extend tells the queue that the application needs more time: until d from now, or for another AckWait if d is 0.
 func (d Delivery) Extend(more time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeExtend, Delay: wholeMs(more)})
 }
@@ -45,7 +46,7 @@ func wholeMs(d time.Duration) time.Duration {
 
 func (d Delivery) answer(c wire.Consumed) {
 	if d.session == nil {
-		return // the program has ignored an error of the iteration
+		return // the application has ignored an error of the iteration
 	}
 	p := d.session.p.kind.(*queuePart)
 	p.m.mu.Lock()

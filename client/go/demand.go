@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Fetch returns n records, or fewer if no more have come after wait. If there are none, it returns none, without an error. The program must answer
-// them like those of All. Several goroutines may call Fetch at the same time.
+// Fetch returns n records, or fewer if no more have come after wait. If there are none, it returns none, without an
+// error. The application must answer them like those of All. Several goroutines may call Fetch at the same time.
 //
 // With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers at once. If the stream has
 // more partitions than n, this costs some of the speed.
@@ -52,7 +52,7 @@ func (q *Queue) next(ctx context.Context) (d Delivery, final bool, err error) {
 	return d, final, err
 }
 
-// want notes that the program waits for n more records.
+// want notes that the application waits for n more records.
 func (q *Queue) want(n int) {
 	if !q.onDemand {
 		return
@@ -63,7 +63,8 @@ func (q *Queue) want(n int) {
 	q.askLocked()
 }
 
-// stopWanting notes that the program waits for n records less. If it waits for none, other workers get what is on its way.
+// stopWanting notes that the application waits for n records less. If it waits for none, other workers get what is on
+// its way.
 func (q *Queue) stopWanting(n int) {
 	if !q.onDemand {
 		return
@@ -104,8 +105,8 @@ func (q *Queue) returnAllLocked() {
 	}
 }
 
-// askLocked asks the partitions for the records that the program waits for and that have not arrived. Nobody knows which partition has
-// records, so each gets an equal part of the question, and at least 1.
+// askLocked asks the partitions for the records that the application waits for and that have not arrived. Nobody knows
+// which partition has records, so each gets an equal part of the question, and at least 1.
 func (q *Queue) askLocked() {
 	missing := q.wanted - q.left
 	for i := range q.m.queue {

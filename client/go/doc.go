@@ -23,7 +23,7 @@
 // partitions, this order is interrupted once, because the later records of a key may go to another partition.
 // Message.Partition names a partition, or spreads records over all of them.
 //
-// To publish a message again after the program was restarted, give it an ID. The cluster then stores it once:
+// To publish a message again after the application was restarted, give it an ID. The cluster then stores it once:
 //
 //	ack, err := c.Publish(ctx, client.Message{ID: "payment-815", Subject: "payments.new", Value: value})
 //	if ack.Duplicate { // it was stored before, at ack.Offset
@@ -46,18 +46,18 @@
 //	}
 //
 // A subscription reads all streams and partitions that its filter matches, including those that are created later. The
-// program may keep the records.
+// application may keep the records.
 //
-// To continue after a restart, a program saves sub.Positions() together with its results, and gives them to FromPositions the
-// next time. A second From option says where the first run begins.
+// To continue after a restart, an application saves sub.Positions() together with its results, and gives them to
+// FromPositions the next time. A second From option says where the first run begins.
 //
-// To load all existing records before it starts work, a program first reads sub.CatchUp(ctx), which ends when there are no
-// more records, and then sub.All(ctx). Fetch reads from one partition once, without a subscription.
+// To load all existing records before it starts work, an application first reads sub.CatchUp(ctx), which ends when
+// there are no more records, and then sub.All(ctx). Fetch reads from one partition once, without a subscription.
 //
-// # Consumers and work queues
+// # Consumer groups and work queues
 //
-// The cluster can remember how far a program is, under a name. Consumer shares the partitions among all programs that use the same name, and
-// Queue shares the records:
+// The cluster can remember how far an application is, under a name. Consumer shares the partitions among all
+// applications that use the same name, and Queue shares the records:
 //
 //	orders, err := c.Consumer(ctx, "billing", "orders.>")
 //	err = orders.Each(ctx, func(order client.Record) error { return bill(order) })
@@ -65,15 +65,16 @@
 //	jobs, err := c.Queue(ctx, "workers", "jobs.>")
 //	err = jobs.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
-// Both deliver each record at least once. After a crash or a new leader, some records come again. If a program turns records
-// into other records, Delivery.Forward and Consumer.Forward store each of these once. Message.Delay has queues deliver a record later.
+// Both deliver each record at least once. After a crash or a new leader, some records are redelivered. If an
+// application turns records into other records, Delivery.Forward and Consumer.Forward store each of these once.
+// Message.Delay has queues deliver a record later.
 //
 // Consumer.EachBatch reads in batches. A member can Pause, ask for its Lag, and pass MoreFilters, OnAssigned and
 // OnRevoked. Package admin creates, changes and pauses consumers without joining them.
 //
-// # Key-value stores
+// # KV buckets
 //
-// A stream that keeps the newest records of each key is a key-value store:
+// A stream that keeps the newest records of each key is a KV bucket:
 //
 //	users := c.KV("users")
 //	revision, err := users.Put(ctx, "4711", value)
@@ -82,16 +83,17 @@
 //
 // # Clusters
 //
-// A program is the same for one node and for a cluster. Connect needs only one address: the client learns the other addresses
-// from the cluster. With several addresses, the program can also start while one of the nodes is down.
+// An application is the same for one node and for a cluster. Connect needs only one address: the client learns the
+// other addresses from the cluster. With several addresses, the application can also start while one of the nodes is
+// down.
 //
 // The client sends records to the leader of their partition. It reads from the replicas in turn, and prefers followers. A
 // follower may not have the newest records yet, but the client still guarantees:
 //
 //   - Fetch returns records that this client has published or fetched before, and those below a HighWatermark that the client
-//     has returned, whichever node answers. To also see what another program has published, use ReadYourWrites with the Ack of that
-//     program, or Linearizable.
-//   - A program that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
+//     has returned, whichever node answers. To also see what another application has published, use ReadYourWrites with the Ack of that
+//     application, or Linearizable.
+//   - An application that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
 //   - A subscription delivers each record of a partition once and in order, even if the node that it reads from fails.
 //
 // A subscription with AtLeader reads at the leaders, and gets new records sooner.
@@ -106,8 +108,9 @@
 // `tidewire cert client shop` makes the directory of certificates, and `tidewire token create` a token. Both also let the client recognise
 // the cluster. The client never sends a token without TLS. WithTLS takes any other configuration.
 //
-// If the program may not do something, the error is ErrDenied. If the nodes do not accept the certificate or the token, it is ErrAuth. When
-// a right is withdrawn, publishing fails at once with one of these errors, and subscriptions end with it.
+// If the application may not do something, the error is ErrDenied. If the nodes do not accept the certificate or the
+// token, it is ErrAuth. When a permission is withdrawn, publishing fails at once with one of these errors, and
+// subscriptions end with it.
 //
 // # Failures that the client handles
 //
@@ -129,7 +132,8 @@
 // which has the code and message of the node, and numbers where they help. The client checks names and sizes before it sends
 // anything, and returns the same errors as a node.
 //
-// ErrUnknownOutcome needs a decision by the program: the record may or may not be stored. The client returns it in these cases:
+// ErrUnknownOutcome needs a decision by the application: the record may or may not be stored. The client returns it in
+// these cases:
 //
 //   - The context of a Publish ends after the client has sent the record and before the answer comes.
 //   - Close reaches its timeout.

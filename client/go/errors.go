@@ -49,7 +49,7 @@ func (e *Error) Is(target error) bool {
 
 func sentinel(c Code) error { return &Error{Code: c} }
 
-// The kinds of error that a program may need to tell apart, for errors.Is.
+// The kinds of error that an application may need to tell apart, for errors.Is.
 var (
 	ErrUnknownStream    = sentinel(wire.CodeUnknownStream)   // no stream captures the subject or has the name
 	ErrUnknownPartition = sentinel(wire.CodeUnknownPart)     // the stream has no such partition
@@ -64,8 +64,8 @@ var (
 	ErrWrongCluster     = sentinel(wire.CodeWrongCluster)    // the node belongs to another cluster
 	ErrNotLeader        = sentinel(wire.CodeNotLeader)       // the partition has no leader at the moment
 	ErrOffsetRange      = sentinel(wire.CodeOffsetRange)     // no record has this offset; Value is the log start or the high watermark
-	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are damaged in every copy, or lost in a recovery; Value is the first offset after them
-	ErrChecksum         = sentinel(wire.CodeBadChecksum)     // a batch arrived damaged
+	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are corrupt in every copy, or lost in a recovery; Value is the first offset after them
+	ErrChecksum         = sentinel(wire.CodeBadChecksum)     // a batch arrived corrupt
 	ErrMalformed        = sentinel(wire.CodeMalformed)       // the bytes do not decode
 	ErrUnsupported      = sentinel(wire.CodeUnsupported)     // the node does not support this
 	ErrProducerExpired  = sentinel(wire.CodeProducerExpired) // the records were unacknowledged for so long that the node forgot the producer
@@ -88,7 +88,7 @@ var (
 	ErrSubscriptionClosed = errors.New("tidewire: the subscription is closed")
 	// ErrOtherRecords is the error of Subscribe or All if a stream was restored from a backup without the records before a saved position. It is also an
 	// ErrOffsetRange. To continue, set the Offset of the position to Value, and Seen and SeenTime to 0.
-	ErrOtherRecords = errors.New("the stream has other records there than the program had")
+	ErrOtherRecords = errors.New("the stream has other records there than the application had")
 	// ErrDisconnected means that the connection was lost before the answer came.
 	ErrDisconnected = errors.New("tidewire: the connection was lost")
 )

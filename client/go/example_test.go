@@ -115,7 +115,7 @@ func ExampleClient_PublishAsync_callback() {
 	}
 }
 
-// A program saves its positions, and continues there after a restart.
+// An application saves its positions, and continues there after a restart.
 func ExampleFromPositions() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -145,7 +145,7 @@ func ExampleFromPositions() {
 	log.Print(err)
 }
 
-// A program loads all existing records, reports that it is ready, and continues with new records.
+// An application loads all existing records, reports that it is ready, and continues with new records.
 func ExampleSubscription_CatchUp() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)

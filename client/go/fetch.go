@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Fetched is the result of one Fetch. The program may keep the records. They share memory, so one record keeps the memory of all.
+// Fetched is the result of one Fetch. The application may keep the records. They share memory, so one record keeps the
+// memory of all.
 type Fetched struct {
 	Records       []Record
 	Next          uint64 // to continue, call Fetch with FromOffset(Next)
@@ -184,7 +185,7 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 // anotherMayAnswer reports whether another replica may answer after this error.
 func anotherMayAnswer(err error) bool {
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
-		return e.Retriable // the records are damaged only on that node
+		return e.Retriable // the records are corrupt only on that node
 	}
 	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotLeader) || errors.Is(err, sentinel(wire.CodeShutdown))
 }

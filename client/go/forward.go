@@ -11,15 +11,15 @@ import (
 
 // Forward publishes the results of a record, waits until all are stored, and then acknowledges the record. The results may belong to any streams.
 //
-// If the program is killed in between, the record comes again. Forward then stores only the results that are missing, so each is stored exactly once.
-// For that it gives each message without an ID one that is made of the name of the queue, the place of the record and the index of the message.
-// This has two limits:
+// If the application is killed in between, the record is redelivered. Forward then stores only the results that are
+// missing, so each is stored exactly once. For that it gives each message without an ID one that is made of the name of
+// the queue, the place of the record and the index of the message. This has two limits:
 //
-//   - For the same record, the program must give the same subjects and keys, in the same order. If the values differ, the first one stays.
+//   - For the same record, the application must give the same subjects and keys, in the same order. If the values differ, the first one stays.
 //   - The partition of a result must still remember its ID (see Message.ID). `tidewire stream edit --id-window` makes that time longer.
 //
-// The results are no transaction: readers see them one after the other. After an error, some may be stored, and the record has no answer. The
-// program should then have it delivered again, as Queue.Each does.
+// The results are no transaction: readers see them one after the other. After an error, some may be stored, and the
+// record has no answer. The application should then have it delivered again, as Queue.Each does.
 //
 // Errors: those of Publish.
 func (d Delivery) Forward(ctx context.Context, results ...Message) error {
@@ -33,10 +33,12 @@ func (d Delivery) Forward(ctx context.Context, results ...Message) error {
 	return nil
 }
 
-// Forward publishes the results of a record, waits until all are stored, and then commits the record. Each result is stored exactly once, within
-// the limits that Delivery.Forward names. A commit also finishes the earlier records of the partition, so the program must forward them in order.
+// Forward publishes the results of a record, waits until all are stored, and then commits the record. Each result is
+// stored exactly once, within the limits that Delivery.Forward names. A commit also covers the earlier records of the
+// partition, so the application must forward them in order.
 //
-// If the member has lost its place meanwhile, that is no error: the record comes again, and its results are not stored twice.
+// If the member has lost its place meanwhile, that is no error: the record is redelivered, and its results are not
+// stored twice.
 //
 // Errors: those of Publish and CommitRecords. Return the error from Each, or leave the loop over All: the record
 // has then failed (see Each), also with ManualCommit. A loop that continues skips the record.

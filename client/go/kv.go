@@ -23,12 +23,12 @@ var (
 )
 
 // errNoLatest is the error of a node that cannot find records by key.
-var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too old to find records by key: update it"}
+var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too old to find records by key: upgrade it"}
 
-// KV stores the present value of each key in a stream. All methods are safe for concurrent use.
+// KV stores the current value of each key in a stream. All methods are safe for concurrent use.
 //
-// Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other programs can read the
-// changes with Subscribe or with a Consumer.
+// Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other
+// applications can read the changes with Subscribe or with a Consumer.
 //
 // Kafka clients choose other partitions for keys. After one has written to a stream with several partitions, each call
 // asks all of them. The record that was stored last counts, and a change goes to the partition of that record. There, a
@@ -54,8 +54,8 @@ type KVEntry struct {
 	CaughtUp bool
 }
 
-// KV returns the key-value store in the stream with this name. It asks no node. Create the stream with CreateStream and KeepLatest, which
-// says how many values of each key History returns:
+// KV returns the KV bucket in the stream with this name. It asks no node. Create the stream with CreateStream and
+// KeepLatest, which says how many values of each key History returns:
 //
 //	_, err := c.CreateStream(ctx, client.StreamConfig{Name: "users", KeepLatest: 1})
 //	users := c.KV("users")
@@ -65,8 +65,8 @@ func (c *Client) KV(stream string) *KV { return &KV{c: c, name: stream} }
 // deletedHeader is the header of a record that deletes its key.
 const deletedHeader = wire.DeletedHeader
 
-// Get returns the present value of a key. If there is none, the error is ErrUnknownKey. It sees every change that was acknowledged before the
-// call, to whichever client.
+// Get returns the current value of a key. If there is none, the error is ErrUnknownKey. It sees every change that was
+// acknowledged before the call, to whichever client.
 func (kv *KV) Get(ctx context.Context, key string) (KVEntry, error) {
 	newest, _, err := kv.newest(ctx, key)
 	switch {
@@ -126,8 +126,8 @@ func (kv *KV) publish(ctx context.Context, m Message) (revision uint64, err erro
 	return ack.Offset, err
 }
 
-// Create stores the first value of a key, and returns its revision. If the key has a value, the error is ErrKeyChanged. If several programs
-// create the same key, one of them succeeds.
+// Create stores the first value of a key, and returns its revision. If the key has a value, the error is ErrKeyChanged.
+// If several applications create the same key, one of them succeeds.
 //
 // After ErrUnknownOutcome, the value may or may not be stored. Get tells.
 func (kv *KV) Create(ctx context.Context, key string, value []byte, options ...PutOption) (revision uint64, err error) {
@@ -139,8 +139,9 @@ func (kv *KV) Create(ctx context.Context, key string, value []byte, options ...P
 	})
 }
 
-// Update stores a value if the last change of the key has this revision, and returns the new revision. Otherwise the error is ErrKeyChanged. So a
-// program can read a value, change it, and store it, without losing what others have stored meanwhile.
+// Update stores a value if the last change of the key has this revision, and returns the new revision. Otherwise the
+// error is ErrKeyChanged. So an application can read a value, change it, and store it, without losing what others have
+// stored meanwhile.
 //
 // After ErrUnknownOutcome, the value may or may not be stored. Get tells.
 func (kv *KV) Update(ctx context.Context, key string, value []byte, revision uint64, options ...PutOption) (next uint64, err error) {
@@ -219,7 +220,7 @@ func (kv *KV) putAtEnd(ctx context.Context, m Message, may func(newest *KVEntry)
 	}
 }
 
-// putAtEnd waits at random between its attempts, so that several programs do not get in each other's way.
+// putAtEnd waits at random between its attempts, so that several applications do not get in each other's way.
 const (
 	pauseStep    = 100 * time.Microsecond
 	longestPause = 2 * time.Millisecond
@@ -303,7 +304,7 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 func (kv *KV) stream(ctx context.Context) (*stream, error) {
 	st, err := kv.c.streamByName(ctx, kv.name)
 	if err == nil && !kv.c.topology.captures(st, kv.name) {
-		return nil, &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %s does not capture the subject %s, which a key-value store needs", kv.name, kv.name)}
+		return nil, &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %s does not capture the subject %s, which a KV bucket needs", kv.name, kv.name)}
 	}
 	return st, err
 }
@@ -373,8 +374,9 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 	return slices.Sorted(maps.Keys(keys)), nil
 }
 
-// Watch yields the present value of each key, in the order of the keys, and then every change, until ctx ends. If keys are given, it yields only
-// these. It first reads the whole stream, and keeps the values in memory until it has yielded them.
+// Watch yields the current value of each key, in the order of the keys, and then every change, until ctx ends. If keys
+// are given, it yields only these. It first reads the whole stream, and keeps the values in memory until it has yielded
+// them.
 //
 // An empty slice of keys is the same as none, and matches all keys. For a list that may be empty, use WatchKeys.
 //
@@ -382,7 +384,7 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 //
 // If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later.
 //
-// The errors are those of Subscription.All. If one comes before the present values, it is the last.
+// The errors are those of Subscription.All. If one comes before the current values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
 	if len(keys) > 0 {
 		return kv.WatchKeys(ctx, keys)

@@ -200,7 +200,7 @@ func (kv *KV) dropPastMaxAge(ctx context.Context, st *stream, present map[string
 type keyOrder struct {
 	stream        *stream
 	wanted        func(*Record) bool
-	live          bool // the watch has the present values
+	live          bool // the watch has the current values
 	recent, older map[string]keyVersion
 }
 

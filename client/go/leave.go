@@ -10,9 +10,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A node that is cut off from the other nodes still answers the client. It refuses what needs a leader with NOT_LEADER, and marks itself as
-// draining in TOPOLOGY. The client then makes its requests at another node. It keeps the connection, because the node may be the only one
-// that has some partitions.
+// A node that is partitioned from the other nodes still answers the client. It refuses what needs a leader with
+// NOT_LEADER, and marks itself as draining in TOPOLOGY. The client then makes its requests at another node. It keeps
+// the connection, because the node may be the only one that has some partitions.
 
 // outOfDate reports whether the node that sent top says that the client should ask another one.
 func outOfDate(top *wire.Topology) bool {

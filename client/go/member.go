@@ -18,17 +18,18 @@ import (
 const (
 	// lookInterval is how often a member looks for new streams and partitions.
 	lookInterval = 5 * time.Second
-	// askAnyway is after how many such intervals it looks although the node tells of them. The node may be cut off from the others.
+	// askAnyway is after how many such intervals it looks although the node tells of them. The node may be partitioned
+	// from the others.
 	askAnyway = 12
 	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
 	defaultSession = 10 * time.Second
-	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have thousands of idle consumers. A frame may
-	// exceed it. As long as the program reads, the credit doubles.
+	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have
+	// thousands of idle consumers. A frame may exceed it. As long as the application reads, the credit doubles.
 	firstCredit = 4 << 10
 )
 
-// member is this program's part in a consumer. It has a conversation with the leader of each partition that the filter meets, and opens it
-// again after a lost connection or a new leader. Consumer and Queue build on it.
+// member is this application's part in a consumer. It has a conversation with the leader of each partition that the
+// filter meets, and opens it again after a lost connection or a new leader. Consumer and Queue build on it.
 type member struct {
 	c           *Client
 	window      int64
@@ -46,7 +47,7 @@ type member struct {
 	begun   bool             // the member has found the partitions that exist
 	late    []*wire.Topology // streams that a node told of before that
 	joined  bool             // a node has accepted the member
-	queue   []delivered      // frames and errors that the program has not taken
+	queue   []delivered      // frames and errors that the application has not taken
 	err     error            // the final error
 	wake    chan struct{}
 	done    chan struct{} // closed with err
@@ -85,14 +86,15 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	}, nil
 }
 
-// memberName returns a name that no other member has: it tells people where the program runs, and ends with random characters.
-func memberName(program string) string {
+// memberName returns a name that no other member has: it tells people where the application runs, and ends with random
+// characters.
+func memberName(application string) string {
 	host, err := os.Hostname()
 	if err != nil {
 		host = "unknown"
 	}
-	if program != "" {
-		host = program + "@" + host
+	if application != "" {
+		host = application + "@" + host
 	}
 	return fmt.Sprintf("%.200s/%d/%08x", host, os.Getpid(), rand.Uint32())
 }
@@ -317,7 +319,7 @@ func (m *member) signalLocked() {
 	}
 }
 
-// takeLocked removes the first frame or error from the queue. The program must get the error.
+// takeLocked removes the first frame or error from the queue. The application must get the error.
 func (m *member) takeLocked() delivered {
 	d := m.queue[0]
 	m.queue[0] = delivered{}
@@ -354,14 +356,15 @@ func (m *member) leave(ctx context.Context, why error) error {
 	}
 	m.endLocked(why)
 	m.mu.Unlock()
-	// If the program ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a queue has sent it as failed.
-	// A node reads frames in order, so its PONG shows that it has all before. If none comes, the member is lost indeed.
+	// If the application ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a
+	// queue has sent it as failed. A node reads frames in order, so its PONG shows that it has all before. If none
+	// comes, the member is lost indeed.
 	for cn := range leaders {
 		_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte { return wire.Ping{}.AppendTo(dst, wire.OpPing, corr) })
 	}
 	m.forget()
 	if !settled {
-		return &Error{Code: wire.CodeUnknownOutcome, Message: "consumer " + m.ask.Consumer + ": the last answers may not be stored; some records may come again"}
+		return &Error{Code: wire.CodeUnknownOutcome, Message: "consumer " + m.ask.Consumer + ": the last commits or acks may not be stored; some records may be redelivered"}
 	}
 	return nil
 }
@@ -403,8 +406,9 @@ func (m *member) settleAll(ctx context.Context) bool {
 	}
 }
 
-// Changed says in words how this program has changed the filter or the settings of the consumer by joining it. It is empty if the consumer was new or
-// stayed as it was, and if the nodes are too old to tell. The client also logs such a change as a warning.
+// Changed says in words how this application has changed the filter or the settings of the consumer by joining it. It
+// is empty if the consumer was new or stayed as it was, and if the nodes are too old to tell. The client also logs such
+// a change as a warning.
 func (c *Consumer) Changed() string { return c.m.lastChange() }
 
 // Changed is Consumer.Changed for a queue.

@@ -28,11 +28,11 @@ func (p *memberPart) String() string  { return p.id().String() }
 // partKind is what a consumer or a queue knows of one partition. All methods are called with the lock of the member.
 type partKind interface {
 	joined(s *memberSession)                                    // the leader has accepted the member
-	records(s *memberSession, f wire.Frame) (*delivered, error) // a frame with records; nothing if the program does not need it
+	records(s *memberSession, f wire.Frame) (*delivered, error) // a frame with records; nothing if the application does not need it
 	owner(s *memberSession, o wire.Ownership) error             // the partition comes or goes
 	settled(s *memberSession, count uint64)                     // the first count answers of the session are on stable storage
 	refused(s *memberSession, number uint64)                    // the node refused an answer
-	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the program knows of lost records
+	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the application knows of lost records
 	left(s *memberSession, fenced bool)                         // the session has ended
 	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
 }

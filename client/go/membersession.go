@@ -30,11 +30,11 @@ type memberSession struct {
 
 func (p *memberPart) openOn(cn *conn) error {
 	if cn.welcome.Features&wire.FeatureConsumers == 0 {
-		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s has no consumers: update it", cn.address)}
+		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s has no consumers: upgrade it", cn.address)}
 	}
 	m := p.m
 	if cn.welcome.Features&m.needs != m.needs {
-		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s does not know OnDemand: update it", cn.address)}
+		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s does not know OnDemand: upgrade it", cn.address)}
 	}
 	s := &memberSession{p: p, cn: cn, result: make(chan error, 1)}
 	m.mu.Lock()
@@ -142,7 +142,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	return protocolError("%s to a member of a consumer", f.Op)
 }
 
-// recordsLocked queues a frame with records for the program.
+// recordsLocked queues a frame with records for the application.
 func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 	size := int64(wire.HeaderBytes + len(f.Body))
 	if own == nil {
@@ -280,7 +280,8 @@ func (s *memberSession) lost(_ *conn, err error) {
 	}
 }
 
-// detachLocked removes a session from its partition. The program does not get what has arrived, because the node sends it again.
+// detachLocked removes a session from its partition. The application does not get what has arrived, because the node
+// sends it again.
 func (s *memberSession) detachLocked(fenced bool) {
 	s.live = false
 	s.p.session = nil
@@ -294,7 +295,7 @@ func (s *memberSession) detachLocked(fenced bool) {
 
 // unsubscribeLocked ends a live session from this side.
 func (s *memberSession) unsubscribeLocked(fenced bool) {
-	s.detachLocked(fenced) // before UNSUBSCRIBE: the program must get no more records once the node can give them to another
+	s.detachLocked(fenced) // before UNSUBSCRIBE: the application must get no more records once the node can give them to another
 	s.cn.sendClose(wire.OpUnsub, s.corr)
 	s.cn.releaseCredit(s.granted) // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
 }

@@ -20,9 +20,9 @@ type Message struct {
 	Headers []Header  // the broker keeps their order
 	Time    time.Time // the time of the record, in the years 1 to 9999, stored in milliseconds; zero: now
 
-	// ID says which message this is, however often it is published, and by whom. If the partition has a record with the same Subject and
-	// ID, it does not store another one, and the Ack has the offset of the first. So a program that was restarted can publish again what may
-	// not have been stored. It must use the same Key too.
+	// ID says which message this is, however often it is published, and by whom. If the partition has a record with the
+	// same Subject and ID, it does not store another one, and the Ack has the offset of the first. So an application
+	// that was restarted can publish again what may not have been stored. It must use the same Key too.
 	//
 	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes, or for the --id-window of its
 	// stream. Pauses in which nobody publishes to the partition do not count for the two minutes. Readers do not get the ID. Empty: none.
@@ -94,9 +94,9 @@ func (a Ack) String() string {
 
 // Record is one stored record.
 //
-// The program may keep records. Records that arrived together share up to a megabyte of
-// memory, which is freed when the program keeps none of them. To keep a few records of
-// many, keep their Clones. With LentRecords, a record is valid only until the next one.
+// The application may keep records. Records that arrived together share up to a megabyte of memory, which is freed when
+// the application keeps none of them. To keep a few records of many, keep their Clones. With LentRecords, a record is
+// valid only until the next one.
 type Record struct {
 	Stream    string // name of the stream
 	Subject   string

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// remakeAttempts is how often the client looks for another stream for the records of a deleted
-// one. This takes about three seconds, because programs that recreate a stream delete it first.
+// remakeAttempts is how often the client looks for another stream for the records of a deleted one. This takes about
+// three seconds, because applications that recreate a stream delete it first.
 const remakeAttempts = 8
 
 // streamGoneLocked ends the producer because its stream was deleted. Records that may be stored

@@ -109,7 +109,7 @@ func (c *config) validate() error {
 	return errors.Join(errs...)
 }
 
-// WithName sets the name of the program in the logs of the nodes. It has at most 200 bytes.
+// WithName sets the name of the application in the logs of the nodes. It has at most 200 bytes.
 func WithName(name string) Option { return func(c *config) { c.name = name } }
 
 // WithoutIdempotence makes the client publish without a producer id. Nodes then cannot
@@ -242,16 +242,17 @@ func (f subscribeFunc) subscribe(c *subscribeConfig) { f(c) }
 //
 //	client.FromPositions(saved), client.FromNext() // the first run begins with new records, later runs continue
 //
-// If a stream was restored from a backup or an older copy, it may have other records at these offsets than the program had. Subscribe then returns
-// ErrOtherRecords, whose Value is the offset from which on all records are new to the program. If a restored stream has another number, but the
-// records that the program had, the program continues there.
+// If a stream was restored from a backup or an older copy, it may have other records at these offsets than the
+// application had. Subscribe then returns ErrOtherRecords, whose Value is the offset from which on all records are new
+// to the application. If a restored stream has another number, but the records that the application had, the
+// application continues there.
 func FromPositions(positions []Position) SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.positions, c.saved = slices.Clone(positions), true })
 }
 
-// Window limits how many bytes the nodes may send before the program has consumed them. Default
-// 4 MiB, or the node's limit if that is lower. If several nodes serve the subscription, they
-// share the window. When another node joins them, up to twice as much may arrive for a moment.
+// Window limits how many bytes the nodes may send before the application has consumed them. Default 4 MiB, or the
+// node's limit if that is lower. If several nodes serve the subscription, they share the window. When another node
+// joins them, up to twice as much may arrive for a moment.
 //
 // Without this option, the window grows up to 16 MiB while the round trip to the node limits the reader.
 //
@@ -264,10 +265,10 @@ func (w windowOption) subscribe(c *subscribeConfig) { c.window, c.fixed = int(w)
 func (w windowOption) consumer(c *consumeConfig)    { c.window, c.fixed = int(w), true }
 func (w windowOption) queue(c *consumeConfig)       { c.window, c.fixed = int(w), true }
 
-// LentRecords makes records valid only until the next iteration, or until the function given to Each
-// returns. After that, the client overwrites Key, Value and the values of headers. To keep a record,
-// use Record.Clone. The client then reuses its memory instead of leaving it to the garbage collector.
-// A program that does little with millions of small records a second reads them three times as fast.
+// LentRecords makes records valid only until the next iteration, or until the function given to Each returns. After
+// that, the client overwrites Key, Value and the values of headers. To keep a record, use Record.Clone. The client then
+// reuses its memory instead of leaving it to the garbage collector. An application that does little with millions of
+// small records a second reads them three times as fast.
 func LentRecords() SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.lent = true })
 }
@@ -288,15 +289,15 @@ type fetchFunc func(*fetchConfig)
 
 func (f fetchFunc) fetch(c *fetchConfig) { f(c) }
 
-// Matching makes Fetch return only records whose subject matches filter, for example "orders.eu.>". With it, a program needs the right to
-// read only those subjects, and not all of the stream.
+// Matching makes Fetch return only records whose subject matches filter, for example "orders.eu.>". With it, an
+// application needs the permission to read only those subjects, and not all of the stream.
 func Matching(filter string) FetchOption {
 	return fetchFunc(func(c *fetchConfig) { c.filter = filter })
 }
 
-// NewestOfKeys makes Fetch return only the newest record of each key, which may be a deletion. It leaves out keys whose value has expired.
-// With it, a program can read a large key-value store in pages. It needs a stream with KeepLatest, Matching, and FromFirst or FromOffset.
-// A node that is too old for this returns the older records too.
+// NewestOfKeys makes Fetch return only the newest record of each key, which may be a deletion. It leaves out keys whose
+// value has expired. With it, an application can read a large KV bucket in pages. It needs a stream with KeepLatest,
+// Matching, and FromFirst or FromOffset. A node that is too old for this returns the older records too.
 func NewestOfKeys() FetchOption { return fetchFunc(func(c *fetchConfig) { c.newest = true }) }
 
 // MaxBytes limits the size of the batches that one Fetch returns.
@@ -306,9 +307,9 @@ func MaxBytes(n int) FetchOption { return fetchFunc(func(c *fetchConfig) { c.max
 // MaxWait sets how long the node waits for a first record if there is none. Default 0: the node answers at once.
 func MaxWait(d time.Duration) FetchOption { return fetchFunc(func(c *fetchConfig) { c.maxWait = d }) }
 
-// ReadYourWrites makes Fetch read from a replica only when that replica has the record of ack, which must be
-// of the same partition. So the program sees a record that was just published, whichever node answers. This is
-// needed only for the acks of other clients: Fetch always sees the records that its own client has published.
+// ReadYourWrites makes Fetch read from a replica only when that replica has the record of ack, which must be of the
+// same partition. So the application sees a record that was just published, whichever node answers. This is needed only
+// for the acks of other clients: Fetch always sees the records that its own client has published.
 func ReadYourWrites(ack Ack) FetchOption {
 	return fetchFunc(func(c *fetchConfig) { c.read, c.min = wire.ReadMinOffset, ack.Offset })
 }

@@ -14,17 +14,18 @@ import (
 const (
 	defaultAckWait     = 30 * time.Second
 	defaultMaxInFlight = 4096
-	// quickly is how fast a program must process all records that it may have, before the client asks for twice as many.
+	// quickly is how fast an application must process all records that it may have, before the client asks for twice as
+	// many.
 	quickly = 200 * time.Millisecond
 	// maxAgain is how many ranges the client remembers to acknowledge them again.
 	maxAgain = 4096
 )
 
-// Queue shares the records of a work queue with all other programs that use the same name: each record goes to one of them, which answers it.
-// A record that is not answered in time, or whose worker is lost, goes to another worker.
+// Queue shares the records of a work queue with all other applications that use the same name: each record goes to one
+// of them, which answers it. A record that is not answered in time, or whose worker is lost, goes to another worker.
 //
-// Records with the same key are processed one after the other, in order. If one of them comes again, the later ones do too. Other records may
-// overtake each other.
+// Records with the same key are processed one after the other, in order. If one of them is redelivered, so are the
+// later ones. Other records may overtake each other.
 type Queue struct {
 	m    *member
 	most int
@@ -40,14 +41,14 @@ type Queue struct {
 	// Guarded by member.mu.
 	ackWait time.Duration // as a node has last told it; older nodes do not
 	fetched []Delivery    // the last batch of Fetch
-	wanted  int           // with onDemand: how many records the program waits for
-	left    int           // with onDemand: how many records of the open frame the program has not taken
-	limit   int           // how many records of each partition the program may have at present
+	wanted  int           // with onDemand: how many records the application waits for
+	left    int           // with onDemand: how many records of the open frame the application has not taken
+	limit   int           // how many records of each partition the application may have at present
 	taken   int           // records since the time since
 	since   time.Time
 	waiting int // goroutines that wait for a record
 	paused  bool
-	idle    bool        // the client has given records back, and the program has not asked for one since
+	idle    bool        // the client has given records back, and the application has not asked for one since
 	late    int         // answers since the last Flush that the nodes refused, or that may not be stored
 	timer   *time.Timer // gives back records that wait too long; nil: there are none
 }
@@ -56,15 +57,15 @@ type Queue struct {
 type queuePart struct {
 	*memberPart
 	q         *Queue
-	held      int      // records that the program has and has not answered
-	done      spans    // acknowledged by the program, not sent yet
+	held      int      // records that the application has and has not answered
+	done      spans    // acknowledged by the application, not sent yet
 	gathered  int      // records in done
 	unsettled []span   // of the CONSUMED frames that are not settled; without an end for outcomes other than done
 	answered  uint64   // how many CONSUMED of this session are settled
-	again     spans    // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
-	acked     [2]spans // records with a key that the program has acknowledged in this session: the latest ones, and those before
-	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the program begins
-	keyed     bool     // the program has got a record with a key
+	again     spans    // acknowledged by the application, but not settled when a session ended: the queue may deliver them again
+	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
+	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the application begins
+	keyed     bool     // the application has got a record with a key
 	asked     int      // with onDemand: records that the node may still send
 	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
 	repeated  uint64   // so many CONSUMED at the beginning of this session repeat earlier ones
@@ -82,8 +83,9 @@ type queuePart struct {
 //	defer q.Close()
 //	err = q.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
-// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if a program uses the queue with another filter,
-// ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if an application uses
+// the queue with another filter, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
+// the error of ctx.
 func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOption) (*Queue, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession, maxInFlight: defaultMaxInFlight}
 	for _, o := range opts {
@@ -106,12 +108,13 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 	return q, nil
 }
 
-// All yields the records that the queue gives to this program. The program must answer each with Ack, Nak or Reject, in the loop or later. Several
-// goroutines may iterate at the same time: each record goes to one of them. All ends when ctx ends, when the queue or the client is closed, or
-// when the loop ends. The program may keep the records. If the loop panics, its record gets a Nak.
+// All yields the records that the queue gives to this application. The application must answer each with Ack, Nak or
+// Reject, in the loop or later. Several goroutines may iterate at the same time: each record goes to one of them. All
+// ends when ctx ends, when the queue or the client is closed, or when the loop ends. The application may keep the
+// records. If the loop panics, its record gets a Nak.
 //
-// An error comes with an empty Delivery. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
-// continue the loop, as with Subscription.All. Any other error ends the iteration.
+// An error comes with an empty Delivery. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and
+// ErrMalformed the application can continue the loop, as with Subscription.All. Any other error ends the iteration.
 func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 	return func(yield func(Delivery, error) bool) {
 		var current Delivery
@@ -153,7 +156,7 @@ func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error)
 		q.taking.Lock()
 		ok, begun, err := q.take(&d)
 		q.taking.Unlock()
-		if begun { // before the program has the record, as it may crash
+		if begun { // before the application has the record, as it may crash
 			d.session.cn.out.writeAndWait(ctx, d.session.cn.dead)
 		}
 		if ok || err != nil {
@@ -204,7 +207,7 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 			m.mu.Lock()
 			q.left--
 			switch {
-			case !got || !s.live: // what is left of a lost session comes again
+			case !got || !s.live: // what is left of a lost session is redelivered
 				q.open, q.left = false, 0
 				q.records.endLocked()
 			case p.isDoneLocked(&d.Record):
@@ -251,7 +254,8 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 	}
 }
 
-// growLocked asks for more records at a time if the program was quick, or if it takes more records before it has answered all.
+// growLocked asks for more records at a time if the application was quick, or if it takes more records before it has
+// answered all.
 func (q *Queue) growLocked() {
 	more := q.taken >= q.limit && time.Since(q.since) < quickly
 	for _, p := range q.m.parts {
@@ -271,14 +275,14 @@ func (q *Queue) setLimitLocked(n int) {
 	}
 }
 
-// returnSoonLocked makes the client look for records that the program does not take.
+// returnSoonLocked makes the client look for records that the application does not take.
 func (q *Queue) returnSoonLocked() {
 	if q.timer == nil && q.m.err == nil {
 		q.timer = time.AfterFunc(q.ackWait/4, q.returnOld)
 	}
 }
 
-// returnOld gives records back that have waited for the program for too long, so that other workers get them.
+// returnOld gives records back that have waited for the application for too long, so that other workers get them.
 func (q *Queue) returnOld() {
 	q.taking.Lock()
 	defer q.taking.Unlock()
@@ -291,7 +295,7 @@ func (q *Queue) returnOld() {
 	open := q.open && q.records.d.arrived.Before(before)
 	if old := open || waits(); old {
 		if q.limit > 1 {
-			q.setLimitLocked(1) // first: it also says that the program is ready, and the returned records say that it is not
+			q.setLimitLocked(1) // first: it also says that the application is ready, and the returned records say that it is not
 		}
 		q.idle = true
 	}
@@ -332,8 +336,8 @@ func (q *Queue) returnLocked(c *deliveredRecords) {
 	}
 }
 
-// Flush waits until all answers that the program has given are stored. ErrNotHeld means that some are not: they came too late, or the connection was lost
-// before the node had stored them. The queue delivers these records again.
+// Flush waits until all answers that the application has given are stored. ErrNotHeld means that some are not: they
+// came too late, or the connection was lost before the node had stored them. The queue delivers these records again.
 func (q *Queue) Flush(ctx context.Context) error {
 	q.m.mu.Lock()
 	q.flushLocked()
@@ -345,13 +349,14 @@ func (q *Queue) Flush(ctx context.Context) error {
 	defer q.m.mu.Unlock()
 	late := q.late
 	if q.late = 0; late > 0 {
-		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d answers came too late, or may not be stored: the queue delivers the records again", late)}
+		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late)}
 	}
 	return nil
 }
 
-// Close sends the remaining answers and leaves the queue. Others get the records that the program has not answered, at once. All ends with
-// ErrSubscriptionClosed. An error means that some answers may not be stored, so that these records come again.
+// Close sends the remaining answers and leaves the queue. Others get the records that the application has not answered,
+// at once. All ends with ErrSubscriptionClosed. An error means that some answers may not be stored, so that these
+// records are redelivered.
 //
 // The unanswered records use up no delivery. But if Close runs during a panic, the first unanswered record of the last
 // Fetch gets a Nak.
@@ -364,10 +369,11 @@ func (q *Queue) flushLocked() {
 	}
 }
 
-// isDoneLocked reports whether the program has acknowledged a record that has come again, and does not need it.
+// isDoneLocked reports whether the application has acknowledged a record that is redelivered, and does not need it.
 //
-// With a key, that holds only within a session. A new leader may have repeated an older record of the key, so this one has to follow. But a copy
-// that was sent because the answer was late must not reach the program: another worker may have the next record of the key by now.
+// With a key, that holds only within a session. A new leader may have repeated an older record of the key, so this one
+// has to follow. But a copy that was sent because the answer was late must not reach the application: another worker
+// may have the next record of the key by now.
 func (p *queuePart) isDoneLocked(r *Record) bool {
 	if len(r.Key) == 0 {
 		return p.again.contains(r.Offset)
@@ -423,15 +429,16 @@ func (p *queuePart) sendLocked(c wire.Consumed) {
 // begins stands for OutcomeBegun in unsettled.
 var begins = span{start: 1}
 
-// beginLocked tells the node that the program begins with a record. The caller has to write.
+// beginLocked tells the node that the application begins with a record. The caller has to write.
 func (p *queuePart) beginLocked(offset uint64) {
-	p.addDoneLocked() // if this record kills the program, those that it has acked must not count as failed
+	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
 	p.unsettled = append(p.unsettled, begins)
 	p.session.addConsumedLocked(wire.Consumed{Offset: offset, Count: 1, Outcome: wire.OutcomeBegun})
 }
 
-// sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the records. If it has sent them to
-// this program meanwhile, take acknowledges them once more. Records with a key must reach the program again, and again does not say which those are.
+// sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the
+// records. If it has sent them to this application meanwhile, take acknowledges them once more. Records with a key must
+// reach the application again, and again does not say which those are.
 func (p *queuePart) sendAgainLocked() {
 	if s := p.session; s != nil && s.ready && s.sent == p.repeated && !p.keyed {
 		for _, r := range p.again {

@@ -16,8 +16,8 @@ type Runs struct {
 	LogStart      uint64     // offset of the first record that is still stored
 }
 
-// FetchRuns reads records of one partition from an offset on, as they are stored: whole batches, byte for byte. It is for programs that copy
-// records, such as backups. It does not check the batches. Everything else is as with Fetch.
+// FetchRuns reads records of one partition from an offset on, as they are stored: whole batches, byte for byte. It is
+// for applications that copy records, such as backups. It does not check the batches. Everything else is as with Fetch.
 func (c *Client) FetchRuns(ctx context.Context, stream string, partition uint32, from uint64) (*Runs, error) {
 	st, err := c.streamByName(ctx, stream)
 	if err != nil {

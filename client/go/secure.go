@@ -17,9 +17,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// WithCertificates makes the client use TLS, and prove with a certificate who it is. dir is a directory that `tidewire cert client` has
-// made: with ca.crt, client.crt and client.key. The names of a Kubernetes secret, tls.crt and tls.key, work as well. The client reads the
-// files again for each connection, so certificates can be renewed while the program runs.
+// WithCertificates makes the client use TLS, and prove with a certificate who it is. dir is a directory that `tidewire
+// cert client` has made: with ca.crt, client.crt and client.key. The names of a Kubernetes secret, tls.crt and tls.key,
+// work as well. The client reads the files again for each connection, so certificates can be renewed while the
+// application runs.
 func WithCertificates(dir string) Option { return func(c *config) { c.certificates = &dir } }
 
 // WithToken makes the client use TLS, and prove with a token who it is. `tidewire token create` prints the text of a token. The token
@@ -27,8 +28,8 @@ func WithCertificates(dir string) Option { return func(c *config) { c.certificat
 // never without TLS. Together with WithCertificates or WithTLS, those decide which nodes the client trusts.
 func WithToken(token string) Option { return func(c *config) { c.token = &token } }
 
-// WithTLS makes the client use TLS with a configuration of the program, for example for certificates that are not in files. If t has no
-// ServerName, the client sets it to the host of each node.
+// WithTLS makes the client use TLS with a configuration of the application, for example for certificates that are not
+// in files. If t has no ServerName, the client sets it to the host of each node.
 func WithTLS(t *tls.Config) Option {
 	return func(c *config) {
 		c.tls = t

@@ -70,7 +70,7 @@ func (c *cursor) checkRestored(created int64) (err error) {
 	return nil
 }
 
-// checkUnread checks a position before which the program has had no record. created is that of its stream.
+// checkUnread checks a position before which the application has had no record. created is that of its stream.
 func (c *Client) checkUnread(ctx context.Context, filter string, p *Position, created int64) error {
 	_, err := c.Stream(ctx, p.Stream)
 	st := c.topology.byID(p.StreamID)
@@ -87,7 +87,8 @@ func (c *Client) checkUnread(ctx context.Context, filter string, p *Position, cr
 // checkTimeout is how long the check of a position may take. Without an answer, the position counts.
 const checkTimeout = 5 * time.Second
 
-// checkPositions returns the positions for the streams as they are now. It compares the records that the program has had with those of the stream.
+// checkPositions returns the positions for the streams as they are now. It compares the records that the application
+// has had with those of the stream.
 func (c *Client) checkPositions(ctx context.Context, filter string, saved []Position) ([]Position, error) {
 	out := slices.Clone(saved)
 	return out, inParallel(ctx, len(out), func(ctx context.Context, i int) error {
@@ -133,11 +134,12 @@ func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) 
 
 func otherRecords(p *Position, next uint64) error {
 	return &Error{Code: wire.CodeOffsetRange, Value: next, Err: ErrOtherRecords, Message: fmt.Sprintf(
-		"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: continue at offset %d, from where on the program had none of the records",
+		"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: continue at offset %d, from where on the application had none of the records",
 		p.Stream, p.Partition, p.Offset, next)}
 }
 
-// seen reports whether the stream has the record that the program has had. If that record was deleted, or cannot be read, known is false.
+// seen reports whether the stream has the record that the application has had. If that record was deleted, or cannot be
+// read, known is false.
 func (c *Client) seen(ctx context.Context, st *stream, filter string, p *Position, read wire.Read) (there, known bool, err error) {
 	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1,
 		Read: read, Filter: filter})

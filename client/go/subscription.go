@@ -13,19 +13,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// defaultWindow is how many bytes the nodes may send ahead of the program.
+// defaultWindow is how many bytes the nodes may send ahead of the application.
 const defaultWindow = 4 << 20
 
-// Position says where reading continues in one partition. A program
-// saves it and gives it to FromPositions, to continue exactly there.
+// Position says where reading continues in one partition. An application saves it and gives it to FromPositions, to
+// continue exactly there.
 type Position struct {
 	Stream    string `json:"stream"`
 	StreamID  uint64 `json:"stream_id"` // identifies the stream: a later stream with the same name has another id
 	Partition uint32 `json:"partition"`
 	Offset    uint64 `json:"offset"` // of the next record
 
-	// Seen and SeenTime describe a record that the program has had before. With them, FromPositions notices if the stream was restored from an
-	// older copy and has other records there now. They may be 0.
+	// Seen and SeenTime describe a record that the application has had before. With them, FromPositions notices if the
+	// stream was restored from an older copy and has other records there now. They may be 0.
 	Seen     uint64 `json:"seen,omitempty"`      // offset of that record
 	SeenTime int64  `json:"seen_time,omitempty"` // when the broker stored it, Unix ms
 }
@@ -89,8 +89,9 @@ type item struct {
 // token may be *, which stands for any one token, and in which the last token may be >, which stands for one
 // or more. Without a From option, the subscription begins with the records that are published from now on.
 //
-// The nodes send records at once, up to the window. The records wait in the client until the program calls All or Each.
-// Errors: ErrBadName, ErrClosed, ErrLimit if other subscriptions use up the node's limit for windows, and the error of ctx.
+// The nodes send records at once, up to the window. The records wait in the client until the application calls All or
+// Each. Errors: ErrBadName, ErrClosed, ErrLimit if other subscriptions use up the node's limit for windows, and the
+// error of ctx.
 func (c *Client) Subscribe(ctx context.Context, filter string, opts ...SubscribeOption) (*Subscription, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, publicError(err)

@@ -25,7 +25,7 @@ type topology struct {
 	firstNode atomic.Uint64 // the node of the first connection
 
 	c    *Client
-	last atomic.Pointer[route] // of the last subject: most programs publish many records in a row to one subject
+	last atomic.Pointer[route] // of the last subject: most applications publish many records in a row to one subject
 
 	mu       sync.RWMutex
 	nodes    map[uint64]string // addresses
@@ -156,7 +156,7 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo) {
 		st.producers.Store(&grown)
 		producers = grown
 	}
-	for i, p := range info.Partitions { // a program that reads up to this end must not take the end of a follower for it
+	for i, p := range info.Partitions { // an application that reads up to this end must not take the end of a follower for it
 		producers[i].raiseKnownEnd(p.HighWatermark)
 	}
 }
@@ -523,9 +523,9 @@ func (c *Client) leader(ctx context.Context, st *stream, partition uint32, hint 
 	return c.connToNode(ctx, at.leader)
 }
 
-// refreshPlaces asks where the partitions of a stream are now. Each time it begins with
-// another replica of this partition, because a node that is cut off from the others
-// does not learn of a new leader. Callers that ask at the same time share the answer.
+// refreshPlaces asks where the partitions of a stream are now. Each time it begins with another replica of this
+// partition, because a node that is partitioned from the others does not learn of a new leader. Callers that ask at the
+// same time share the answer.
 func (c *Client) refreshPlaces(st *stream, partition uint32) {
 	st.mu.Lock()
 	if asking := st.lookup; asking != nil {
@@ -644,8 +644,9 @@ func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
 	return c.describeAll(ctx, wire.Metadata{Select: wire.SelectAll})
 }
 
-// StreamsMatching returns the streams that capture a subject which filter matches. If a partition has a Leader, every record that was
-// acknowledged before the call is below its HighWatermark. The client needs the right to read filter. Errors: ErrBadName, ErrDenied.
+// StreamsMatching returns the streams that capture a subject which filter matches. If a partition has a Leader, every
+// record that was acknowledged before the call is below its HighWatermark. The client needs the permission to read
+// filter. Errors: ErrBadName, ErrDenied.
 func (c *Client) StreamsMatching(ctx context.Context, filter string) ([]Stream, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, publicError(err)

@@ -35,7 +35,7 @@ func NewClient(target string, options ...grpc.DialOption) (*grpc.ClientConn, err
 		grpc.WithChainUnaryInterceptor(p.call))...)
 }
 
-func init() { resolver.Register(new(builder)) } // for programs that call grpc.NewClient
+func init() { resolver.Register(new(builder)) } // for applications that call grpc.NewClient
 
 // about is what a call is about.
 type about struct {

@@ -6,8 +6,9 @@
 // The addresses are those of any nodes. One that answers is enough: the package learns the others from it, and follows the cluster when nodes
 // come and go and when partitions get new leaders.
 //
-// A call of Produce goes to the leader of its partition, and a call of Consume to a follower, so that leaders have more time for publishing. The
-// first request of a stream comes after its node was chosen, so a program says with For what the stream is about:
+// A call of Produce goes to the leader of its partition, and a call of Consume to a follower, so that leaders have more
+// time for publishing. The first request of a stream comes after its node was chosen, so an application says with For
+// what the stream is about:
 //
 //	publish, err := service.ProduceStream(grpcbalance.For(ctx, "orders.new", nil))
 //	read, err := service.ConsumeStream(grpcbalance.For(ctx, "orders.>", nil))
@@ -15,9 +16,10 @@
 // The choice only saves time. Any node takes any call, and forwards what is for another one. So forwarded ports
 // or one load balancer work too. The package ignores an advertised address at which another cluster answers.
 //
-// Produce survives the loss of a node. NewClient gives each message an id, unless it has one, and repeats calls that may succeed later until the
-// context ends. The cluster stores a message with the same id once. Consume and GetValue are repeated if their node is cut off from the
-// others. Streams are not repeated: the program begins another one.
+// Produce survives the loss of a node. NewClient gives each message an id, unless it has one, and repeats calls that
+// may succeed later until the context ends. The cluster stores a message with the same id once. Consume and GetValue
+// are repeated if their node is partitioned from the others. Streams are not repeated: the application begins another
+// one.
 //
 // The nodes must serve gRPC at the address that they tell to clients, so they must not have an admin address.
 package grpcbalance

@@ -159,7 +159,7 @@ func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
 	}
 	p := &picker{turn: &b.turn, topology: b.topology, at: make(map[string]balancer.SubConn)}
-	if p.topology == nil { // the program has chosen this balancer, but another resolver
+	if p.topology == nil { // the application has chosen this balancer, but another resolver
 		p.topology = new(topology)
 	}
 	for conn, i := range info.ReadySCs {

@@ -6,7 +6,8 @@
 //
 //	ctx, span := tracer.Start(oteltrace.Context(ctx, rec), "process") // a child of that span
 //
-// The package starts no spans, and does not use the global propagator. Only programs that import it depend on OpenTelemetry.
+// The package starts no spans, and does not use the global propagator. Only applications that import it depend on
+// OpenTelemetry.
 package oteltrace
 
 import (
