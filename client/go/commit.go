@@ -46,7 +46,7 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 			if last := p.interruptedLocked(); last != nil && last.failed {
 				next = last.Offset
 			}
-			goals = append(goals, commitGoal{p, p.turn, next})
+			goals = append(goals, commitGoal{p, p.turn, c.batch.limitLocked(p, next)})
 			if p.dropped > p.committed {
 				failed = p.lostError()
 			}

@@ -30,7 +30,6 @@ type Consumer struct {
 	reading sync.Mutex // held by the goroutine that iterates
 	records deliveredRecords
 	damage  damage
-	batch   *recordBatch // that EachBatch collects, or has passed to its handler; nil: none
 
 	// The frame that the application reads. The iterating goroutine changes part and turn with the lock of the member.
 	part     *consumerPart // nil: none
@@ -43,6 +42,7 @@ type Consumer struct {
 	timer       *time.Timer  // commits positions; nil: there are none
 	interrupted *interrupted // in the frame above; nil: none
 	paused      pauses
+	batch       *recordBatch // that EachBatch collects, or has passed to its handler; nil: none
 
 	rebalance
 }
@@ -235,7 +235,7 @@ func (c *Consumer) beginFrameLocked(d delivered) {
 	c.finished.Store(p.finished)
 	c.void.Store(false)
 	c.records.begin(d, max(p.next, d.header.First))
-	c.batch.keepFrame(d)
+	c.batch.beginFrameLocked(p, d)
 	c.commitSoonLocked()
 }
 

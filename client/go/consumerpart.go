@@ -184,15 +184,16 @@ func (p *consumerPart) left(s *memberSession, fenced bool) {
 func (p *consumerPart) readsLocked() bool { return p.owned && !p.recalled }
 
 // rewindLocked makes the iteration yield the partition's records from an offset on again, as if it had never yielded
-// them. frames has those records. Only the iterating goroutine calls it.
-func (p *consumerPart) rewindLocked(offset uint64, frames []delivered) {
+// them. frames has those records. yielded is the offset after the record before them.
+// Only the iterating goroutine calls it.
+func (p *consumerPart) rewindLocked(offset, yielded uint64, frames []delivered) {
 	c := p.c
 	if c.part == p {
 		c.part = nil
 		c.records.endLocked()
 	}
 	offset = max(offset, p.finished)
-	if p.next, p.yielded = offset, offset; !c.manual {
+	if p.next, p.yielded = offset, yielded; !c.manual {
 		p.finished = offset
 		c.commitSoonLocked()
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,10 +40,15 @@ func (c *Consumer) EachBatch(ctx context.Context, n int, wait time.Duration, f f
 // errBatchEnds stops the collecting of a batch. The application never gets it.
 var errBatchEnds = errors.New("client: the batch ends")
 
-// recordBatch is one batch of EachBatch. Only the iterating goroutine uses it.
+// recordBatch is one batch of EachBatch.
 type recordBatch struct {
+	// Only the iterating goroutine uses these.
 	records []Record
 	parts   map[*consumerPart]*batchPart
+
+	// It changes these with member.mu.
+	before    map[*consumerPart]uint64 // consumerPart.yielded before the batch began to read the partition
+	delivered bool                     // the handler has got it
 }
 
 // batchPart is the share of one partition in a batch.
@@ -54,10 +60,39 @@ type batchPart struct {
 
 func (b *recordBatch) has(p *consumerPart) bool { return b != nil && b.parts[p] != nil }
 
-// keepFrame notes a frame that begins after a record of its partition. b may be nil.
-func (b *recordBatch) keepFrame(d delivered) {
-	if p := d.session.p.kind.(*consumerPart); b.has(p) {
+// beginFrameLocked notes a frame that begins. b may be nil.
+func (b *recordBatch) beginFrameLocked(p *consumerPart, d delivered) {
+	if b.has(p) {
 		b.parts[p].frames = append(b.parts[p].frames, d)
+	} else if b != nil {
+		b.before[p] = p.yielded
+	}
+}
+
+// limitLocked lowers an offset to commit, so that it covers no record of a batch that is still being collected. b may be
+// nil.
+func (b *recordBatch) limitLocked(p *consumerPart, next uint64) uint64 {
+	if b != nil && !b.delivered {
+		if before, reads := b.before[p]; reads {
+			return min(next, before)
+		}
+	}
+	return next
+}
+
+func (b *recordBatch) rewindLocked(p *consumerPart, part *batchPart) {
+	p.rewindLocked(part.start, b.before[p], part.frames)
+}
+
+func (c *Consumer) beginBatch() {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart), before: make(map[*consumerPart]uint64)}
+	if p := c.part; p != nil {
+		c.batch.before[p] = p.yieldedLocked()
+		if last := p.interruptedLocked(); c.repeats(last) {
+			c.batch.before[p] = last.Offset
+		}
 	}
 }
 
@@ -74,22 +109,22 @@ func (c *Consumer) addToBatch(r *Record) {
 
 // oneBatch collects a batch, and passes it to f unless it is empty.
 func (c *Consumer) oneBatch(ctx context.Context, n int, wait time.Duration, f func([]Record) error) error {
-	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart)}
+	c.beginBatch()
 	processed := false
 	defer func() { c.endBatch(processed) }()
 	readErr := c.collect(ctx, n, wait)
-	if c.dropUndeliverable(); ctx.Err() != nil || len(c.batch.records) == 0 {
+	if ctx.Err() != nil || !c.deliverBatch() {
 		return readErr
 	}
 	if c.overtime != nil {
 		defer c.overtime()()
 	}
 	c.m.c.stats.received.Add(uint64(len(c.batch.records)))
-	if err := f(c.batch.records); err != nil {
-		return err
+	err := f(c.batch.records)
+	if processed = err == nil; err != nil && readErr != nil {
+		return errors.Join(err, readErr)
 	}
-	processed = true
-	return readErr
+	return cmp.Or(err, readErr)
 }
 
 // collect fills the batch. It stops at any change of the assignment, so the records of a partition have one turn.
@@ -116,8 +151,9 @@ func (c *Consumer) collect(ctx context.Context, n int, wait time.Duration) (err 
 	return err
 }
 
-// dropUndeliverable takes the partitions out of the batch that were paused, revoked or lost while it was collected.
-func (c *Consumer) dropUndeliverable() {
+// deliverBatch takes the partitions out of the batch that were paused, revoked or lost while it was collected. It reports
+// whether records are left, which the handler must then get.
+func (c *Consumer) deliverBatch() bool {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
 	b := c.batch
@@ -126,10 +162,12 @@ func (c *Consumer) dropUndeliverable() {
 			continue
 		}
 		if delete(b.parts, p); part.turn == p.turn {
-			p.rewindLocked(part.start, part.frames)
+			c.batch.rewindLocked(p, part)
 		}
 		b.records = slices.DeleteFunc(b.records, func(r Record) bool { return r.streamID == p.stream.id && r.Partition == p.number })
 	}
+	b.delivered = len(b.records) > 0
+	return b.delivered
 }
 
 // endBatch counts the batch as processed, or as never delivered.
@@ -140,7 +178,7 @@ func (c *Consumer) endBatch(processed bool) {
 		switch {
 		case part.turn != p.turn: // the node redelivers the records
 		case !processed:
-			p.rewindLocked(part.start, part.frames)
+			c.batch.rewindLocked(p, part)
 		case !c.manual:
 			p.finished = max(p.finished, part.end)
 			p.releaseLocked()

@@ -1,7 +1,7 @@
 package client
 
-// interrupted is the record at which an iteration of a Consumer has ended. The next iteration begins with it. Until
-// then its frame stays open, so no automatic commit passes it.
+// interrupted is the record at which an iteration of a Consumer has ended. Until the next iteration,
+// its frame stays open, so no automatic commit passes it.
 type interrupted struct {
 	Record
 	failed bool // false: the application has left the loop, and may have processed the record
@@ -11,9 +11,19 @@ type interrupted struct {
 func (c *Consumer) interrupt(r Record, failed bool) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	failed = failed || c.part.unsent == r.Offset+1
-	if c.part.unsent = 0; failed || !c.manual {
-		c.interrupted = &interrupted{r, failed}
+	c.interrupted = &interrupted{r, failed || c.part.unsent == r.Offset+1}
+	c.part.unsent = 0
+}
+
+// repeats reports whether the next iteration begins with last, which may be nil.
+func (c *Consumer) repeats(last *interrupted) bool { return last != nil && (last.failed || !c.manual) }
+
+// failInterrupted keeps a CommitAll in a rebalance callback from committing the record at which a loop has ended.
+func (c *Consumer) failInterrupted() {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	if c.interrupted != nil {
+		c.interrupted.failed = true
 	}
 }
 
@@ -34,7 +44,7 @@ func (c *Consumer) resume(r *Record) bool {
 		return false
 	}
 	last := c.part.interruptedLocked()
-	if c.interrupted = nil; last == nil {
+	if c.interrupted = nil; !c.repeats(last) {
 		return false
 	}
 	if !c.part.owned { // another member may be at later records by now, so the node decides where this one continues
@@ -43,7 +53,7 @@ func (c *Consumer) resume(r *Record) bool {
 		return false
 	}
 	if c.paused.has(c.part) {
-		c.part.rewindLocked(last.Offset, []delivered{c.records.d})
+		c.part.rewindLocked(last.Offset, last.Offset, []delivered{c.records.d})
 		return false
 	}
 	*r = last.Record

@@ -73,6 +73,7 @@ func (m *move) run() {
 // batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
 func (m *move) batchLocked(b *batch) bool {
 	if b.whole { // its subjects may belong to several streams now
+		m.p.c.stats.failed.Add(uint64(b.count - 1))
 		m.p.c.fail(slices.Concat(b.waits, b.calls)[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
 		return true
 	}

@@ -38,15 +38,17 @@ func OnAssigned(f RebalanceFunc) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.rebalance.assigned = f })
 }
 
-// OnRevoked calls f before the member hands partitions over, after their last record. Consumer.Close calls it too. The
-// member still owns the partitions, so f can store results and commit. Records that are uncommitted after f are
-// redelivered. The node waits for at most the SessionTime.
+// OnRevoked calls f before the member hands partitions over, after their last record. The member still owns them, so f
+// can store results and commit. Records that are uncommitted after f are redelivered. The node waits for at most the
+// SessionTime.
+//
+// Consumer.Close calls f too, if the iteration has returned. There, CommitAll leaves out the record at which a loop ended.
 func OnRevoked(f RebalanceFunc) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.rebalance.revoked = f })
 }
 
 // OnLost calls f with partitions that the member has lost without a handover, for example after a seek or an outage.
-// Another member may have them already, and a commit fails with ErrNotHeld. Default: the function of OnRevoked.
+// Another member may have them already, and a commit fails. Default: the function of OnRevoked.
 func OnLost(f RebalanceFunc) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.rebalance.lost = f })
 }
@@ -100,6 +102,9 @@ func (c *Consumer) reportChanges(ctx context.Context) (err error) {
 	if c.changed.Store(false); c.assigned == nil && c.revoked == nil && c.lost == nil {
 		return nil
 	}
+	if !c.manual {
+		c.failInterrupted()
+	}
 	done := false
 	defer func() {
 		if !done { // also after a panic
@@ -116,12 +121,13 @@ func (c *Consumer) reportChanges(ctx context.Context) (err error) {
 	return err
 }
 
-// revokeAll reports the end of all assignments, before the member leaves. A running iteration reports them as lost.
+// revokeAll reports the end of all assignments, before the member leaves.
 func (c *Consumer) revokeAll() error {
 	if c.revoked == nil && c.lost == nil || !c.reading.TryLock() {
 		return nil
 	}
 	defer c.reading.Unlock()
+	c.failInterrupted()
 	ctx, cancel := context.WithTimeout(context.Background(), c.m.c.cfg.closeTimeout)
 	defer cancel()
 	return cmp.Or(c.reportLost(ctx), c.reportRevoked(ctx, true))

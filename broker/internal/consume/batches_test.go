@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -246,4 +247,51 @@ func TestSeveralFilters(t *testing.T) {
 	s.reads(c, "a b c")
 	s.readsNothing(c)
 	s.join(client.MoreFilters("orders.new", "orders.paid", "refunds.>"))
+}
+
+func TestCommitAllLeavesOutIncompleteBatch(t *testing.T) {
+	s := openShop(t)
+	c := s.join(client.ManualCommit())
+	s.owns(c, 2)
+	s.put("orders.old", 0, "x")
+	s.put("orders.new", 0, "a b")
+	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
+	defer cancel()
+	var committer sync.WaitGroup
+	committer.Go(func() {
+		for tick := time.Tick(10 * time.Millisecond); ctx.Err() == nil; <-tick {
+			c.CommitAll(ctx)
+		}
+	})
+	s.is(c.EachBatch(ctx, 10, time.Hour, func([]client.Record) error { return errFails }), context.DeadlineExceeded)
+	committer.Wait()
+	s.lags(c.Lag, 2)
+	s.reads(c, "a b")
+}
+
+// Records that the filter has left out before a failed batch must not look uncommitted.
+func TestFailedBatchDelaysNoHandover(t *testing.T) {
+	s := openShop(t)
+	c := s.join(client.ManualCommit(), client.SessionTime(time.Hour))
+	s.put("orders.old", 0, "x")
+	s.put("orders.new", 0, "a")
+	s.is(c.EachBatch(s.ctx, 1, 0, func([]client.Record) error { return errFails }), errFails)
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), nil)
+	s.owns(c, 0)
+}
+
+func TestCallbackInCloseCommitsNoUnprocessedRecord(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a b")
+	commit := client.OnRevoked(func(ctx context.Context, c *client.Consumer, _ []client.PartitionID) error { return c.CommitAll(ctx) })
+	for _, options := range [][]client.ConsumerOption{{commit, client.ManualCommit()}, {commit}} {
+		c := s.join(options...)
+		for r, err := range c.All(s.ctx) {
+			if s.is(err, nil); string(r.Value) == "b" {
+				break
+			}
+		}
+		s.is(c.Close(), nil)
+	}
+	s.reads(s.join(), "b")
 }
