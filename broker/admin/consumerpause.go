@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/external"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,6 +24,9 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 	all, found, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
+	}
+	if slices.ContainsFunc(found, func(c ConsumerState) bool { return c.Readers }) {
+		return nil, external.CannotPause(r.Consumer)
 	}
 	change := ConsumerChange{Name: r.Consumer, PauseUntil: &until, Check: true}
 	if _, err := changeAll(ctx, all, change, found); err != nil {

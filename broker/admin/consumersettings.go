@@ -63,7 +63,10 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 	if found, err = s.complete(ctx, found); err != nil { // a partition that lacks the consumer has no settings to keep
 		return nil, err
 	}
-	streams, err := s.streamsAfter(ctx, q, found)
+	streams := streamsWith(found)
+	if slices.Contains(pathsOf(r), "filters") {
+		streams, err = s.streamsAfter(ctx, all, q, streams)
+	}
 	if err == nil {
 		err = s.node.DeclareConsumer(ctx, streams, q, true)
 	}
@@ -77,23 +80,32 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 	return new(adminv1.UpdateConsumerResponse), nil
 }
 
+var keepAll = new(wire.ConsumerConfig).Unset()
+
 // settingBits has the paths of an update mask.
 var settingBits = map[string]wire.SettingBits{"filters": 0, "ack_wait": wire.SettingAckWait, "backoff": wire.SettingBackoff,
 	"max_deliveries": wire.SettingMaxDeliveries, "dead_letter": wire.SettingDeadLetter, "expire": wire.SettingExpire}
 
-// consumerUpdate returns what the leaders have to do for an update.
-func consumerUpdate(r *adminv1.UpdateConsumerRequest, found []ConsumerState) (q *wire.Consume, err error) {
-	has, paths := &found[0].Config, r.UpdateMask.GetPaths()
-	named := new(adminv1.ConsumerSettings)
-	for f, v := range r.Settings.ProtoReflect().Range {
-		if len(r.UpdateMask.GetPaths()) == 0 {
+// pathsOf returns the fields that an update changes.
+func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
+	if paths = r.UpdateMask.GetPaths(); len(paths) == 0 {
+		for f := range r.Settings.ProtoReflect().Range {
 			paths = append(paths, string(f.Name()))
 		}
+	}
+	return paths
+}
+
+// consumerUpdate returns what the leaders have to do for an update.
+func consumerUpdate(r *adminv1.UpdateConsumerRequest, found []ConsumerState) (q *wire.Consume, err error) {
+	has, paths := &found[0].Config, pathsOf(r)
+	named := new(adminv1.ConsumerSettings)
+	for f, v := range r.Settings.ProtoReflect().Range {
 		if slices.Contains(paths, string(f.Name())) {
 			named.ProtoReflect().Set(f, v)
 		}
 	}
-	q = &wire.Consume{Consumer: r.Consumer, Keep: new(wire.ConsumerConfig).Unset(), Start: wire.Start{From: wire.FromFirst}}
+	q = &wire.Consume{Consumer: r.Consumer, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
 	for _, path := range paths {
 		bit, known := settingBits[path]
 		if q.Keep &^= bit; !known {
@@ -169,13 +181,9 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*cluster.St
 	return streams, nil
 }
 
-// streamsAfter returns the streams of a consumer after an update. Those that have it come first, because the others
+// streamsAfter returns the streams of a consumer with new filters. Those that have it come first, because the others
 // inherit its settings from them.
-func (s *Server) streamsAfter(ctx context.Context, q *wire.Consume, found []ConsumerState) ([]*cluster.Stream, error) {
-	before := streamsWith(found)
-	if !hasOtherFilters(found, q.Config.Filters) {
-		return before, nil
-	}
+func (s *Server) streamsAfter(ctx context.Context, all Consumers, q *wire.Consume, before []*cluster.Stream) ([]*cluster.Stream, error) {
 	matched, err := s.streamsFor(ctx, q)
 	if err != nil {
 		return nil, err
@@ -184,7 +192,13 @@ func (s *Server) streamsAfter(ctx context.Context, q *wire.Consume, found []Cons
 	if len(kept) == 0 {
 		return nil, badField("settings.filters", "match none of the streams that the consumer reads: create another consumer")
 	}
-	return append(kept, slices.DeleteFunc(matched, func(st *cluster.Stream) bool { return hasStream(kept, st) })...), nil
+	added := slices.DeleteFunc(matched, func(st *cluster.Stream) bool { return hasStream(kept, st) })
+	others, silent := all.Consumers(ctx, q.Consumer)
+	if i := slices.IndexFunc(others, func(c ConsumerState) bool { return hasStream(added, c.Stream) }); i >= 0 {
+		return nil, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"stream %q has another consumer %q, and the two would become one", others[i].Stream.Name, q.Consumer)}
+	}
+	return append(kept, added...), s.allAnswer(ctx, []ConsumerState{{Config: q.Config}}, silent)
 }
 
 // streamsWith returns the streams of sorted states.
@@ -231,8 +245,8 @@ func (s *Server) complete(ctx context.Context, found []ConsumerState) (_ []Consu
 			n++
 		}
 		if rest = rest[n:]; n < len(first.Stream.Partitions) {
-			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Start: wire.Start{From: wire.FromFirst}}
-			if err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, false); err != nil {
+			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
+			if err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, true); err != nil {
 				return nil, err
 			}
 			added = true

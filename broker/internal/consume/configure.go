@@ -142,6 +142,8 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
 	case p.changes != "" && who.Intent == ToCreate:
 		err = taken("consumer %q exists, and this would change %s: update it, or choose another name", q.Consumer, p.changes)
+	case p.exists && who.Intent == ToUpdate && a.ofKafkaLocked(c):
+		err = taken("consumer %q is a Kafka group, whose clients have its settings", q.Consumer)
 	case other != nil:
 		err = taken("client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
 	case p.exists && p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note

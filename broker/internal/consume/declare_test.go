@@ -9,10 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 func TestCreateAndUpdateConsumer(t *testing.T) {
@@ -79,4 +82,29 @@ func TestAdminUsesCredentialsOfClient(t *testing.T) {
 		a.Close()
 	}
 	s.audited("CreateConsumer")
+}
+
+func TestUpdateOfFiltersInOtherStream(t *testing.T) {
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	for _, filter := range []string{"orders", "refunds"} {
+		s.is(s.admin.CreateConsumer(s.ctx, admin.Consumer{Name: "billing", Filters: []string{filter}}), nil)
+	}
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrMalformed) // which one?
+	a := Administer(t, s.nodes[0])
+	update := func(filters ...string) error {
+		_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).UpdateConsumer(s.ctx,
+			&adminv1.UpdateConsumerRequest{Consumer: "billing", Stream: "orders", Settings: &adminv1.ConsumerSettings{Filters: filters}})
+		return err
+	}
+	a.Refused(update("orders", "refunds.new"), codes.FailedPrecondition, "CONSUMER_EXISTS")
+
+	// A repeated call adds a stream that the first one has not reached.
+	s.is(update("orders", "returns"), nil)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "returns"}), nil)
+	s.put("returns", 0, "a")
+	s.is(update("orders", "returns"), nil)
+	if info, err := s.admin.ConsumerInfo(s.ctx, "billing"); err != nil || info.Lag != 1 {
+		t.Errorf("%+v, %v", info, err)
+	}
 }

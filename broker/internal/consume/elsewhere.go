@@ -42,8 +42,9 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		return found, nil
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
-	// that the consumer is not new.
-	inherits := q.Config.Kind == wire.KindQueue && who.keptSettings(q) != 0 || q.Start.From != wire.FromFirst
+	// that the consumer is not new, or that it is paused.
+	inherits := q.Config.Kind == wire.KindQueue && who.keptSettings(q) != 0 || q.Start.From != wire.FromFirst ||
+		cs.Catalog.State().Uses(cluster.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(

@@ -1,8 +1,6 @@
 package consume
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -94,14 +92,4 @@ func (g *group) followPauseLocked() {
 			m.pauseLocked()
 		}
 	}
-}
-
-// checkPausable returns an error if only Kafka clients use the consumer.
-func checkPausable(states []State) error {
-	native := func(s State) bool { return len(s.Members) > 0 && s.Members[0] != aloneMember }
-	if !slices.ContainsFunc(states, func(s State) bool { return s.Committed }) || slices.ContainsFunc(states, native) {
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("%q is a Kafka group, and the node cannot pause it, "+
-		"because Kafka fetches name no group: pause or stop its clients", states[0].Name)}
 }

@@ -33,16 +33,22 @@ func TestPauseOfGroupLasts(t *testing.T) {
 	_, err := adminv1.NewConsumerServiceClient(a.Conn).SeekConsumer(s.ctx,
 		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_First{First: true}})
 	s.is(err, nil)
-	page, err := s.nodes[0].Consumers.Save(s.ctx, st, 0, "")
-	s.is(err, nil)
-	if copied, err := saved.Decode(page.Consumers[0].Data); err != nil || copied.PausedUntil != wire.PausedUntilResumed {
-		t.Fatalf("a backup has %+v, %v", copied, err)
-	}
+	s.savesPause(st, wire.PausedUntilResumed)
 	StopNode(t, LeaderOf(t, s.nodes, st))
 	s.lags(c.Lag, 4)
 	s.readsNothing(c)
 	s.is(s.admin.ResumeConsumer(s.ctx, "billing"), nil)
 	s.reads(c, "a b c d")
+}
+
+// savesPause checks what a backup gets.
+func (s *shop) savesPause(st *cluster.Stream, want int64) {
+	s.t.Helper()
+	page, err := s.nodes[0].Consumers.Save(s.ctx, st, 0, "")
+	s.is(err, nil)
+	if copied, err := saved.Decode(page.Consumers[0].Data); err != nil || copied.PausedUntil != want {
+		s.t.Fatalf("a backup has %+v, %v", copied, err)
+	}
 }
 
 // The pause also covers a partition that no worker has joined yet.
@@ -61,6 +67,7 @@ func TestPauseOfQueueEnds(t *testing.T) {
 	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
 	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
 	fetchJobs(t, q, 2)
+	s.savesPause(st, 0)
 }
 
 // An older leader would take the request for a seek.
@@ -77,4 +84,21 @@ func TestKafkaGroupIsNotPaused(t *testing.T) {
 	st := s.nodes[0].Catalog.State().Stream("orders")
 	s.is(commitAs(t, LeaderOf(t, s.nodes, st), st, "billing", "1", 0, isCurrent), nil)
 	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
+	s.is(s.admin.UpdateConsumer(s.ctx, admin.Consumer{Name: "billing", ExpireAfter: time.Hour}), client.ErrConsumerExists)
+}
+
+func TestFormerKafkaGroupIsPaused(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a")
+	st := s.nodes[0].Catalog.State().Stream("orders")
+	s.is(commitAs(t, LeaderOf(t, s.nodes, st), st, "billing", "1", 0, isCurrent), nil)
+	info, err := s.admin.ConsumerInfo(s.ctx, "billing")
+	s.is(err, nil)
+	c, err := s.Consumer(s.ctx, "billing", info.Filters[0], client.MoreFilters(info.Filters...))
+	s.is(err, nil)
+	s.owns(c, 2)
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), nil)
+	s.owns(c, 0)
+	s.is(c.Close(), nil)
+	s.is(s.admin.PauseConsumerFor(s.ctx, "billing", time.Hour), nil)
 }

@@ -92,6 +92,9 @@ func (a *Partition) copyOf(name string) (*saved.Consumer, *scope.Consumer) {
 		return nil, nil
 	}
 	s := saved.Of(c)
+	if s.PausedUntil <= nowMs() { // older builds cannot read a backup with a pause
+		s.PausedUntil = 0
+	}
 	var settings struct{ Config struct{ Name string } }
 	if note := doorNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
 		s.Note = settings.Config.Name + " " + note

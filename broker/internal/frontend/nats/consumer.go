@@ -230,7 +230,7 @@ func (k *consumer) expired(now time.Time) bool {
 	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
 		return false
 	}
-	if k.forget(); k.attended() {
+	if k.forget(); k.attended() || k.config.Pause(now).Paused {
 		k.used = now
 	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
 		k.used = held

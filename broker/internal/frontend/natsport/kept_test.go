@@ -106,6 +106,7 @@ func TestNATSConsumersOutlastLeader(t *testing.T) {
 			w := workerAt(t, leader)
 			w.make("reader", forDay+`,"max_deliver":2`)
 			w.make("ordered", forDay+`,"mem_storage":true`)
+			w.make("brief", `"inactive_threshold":1000000,"pause_until":"2200-01-01T00:00:00Z"`) // does not expire while paused
 			w.make("paused", forDay+`,"pause_until":"2200-01-01T00:00:00Z"`)
 			w.answer(w.take("reader", "1.1.1"), `-NAK {"delay":3600000000000}`)
 			w.answer(w.take("reader", "1.2.2"), "-NAK")
@@ -127,9 +128,9 @@ func TestNATSConsumersOutlastLeader(t *testing.T) {
 			if !w.info("paused").Paused {
 				t.Error("the pause has ended")
 			}
-			Eventually(t, "only those are left that last", func() bool { return w.names() == "paused reader" })
+			Eventually(t, "only those are left that last", func() bool { return w.names() == "brief paused reader" })
 			var account struct{ Consumers int }
-			if w.Ask("$JS.API.INFO", "", &account); account.Consumers != 2 {
+			if w.Ask("$JS.API.INFO", "", &account); account.Consumers != 3 {
 				t.Errorf("the account has %d consumers", account.Consumers)
 			}
 			states := consume.Of(ReplicaOn(t, leader, st)).States("orders.paused")
