@@ -248,6 +248,7 @@ func TestPubPlacement(t *testing.T) {
 		}
 	}
 	c.fails(1, strings.Fields("pub a x --partition 3"), "its partitions are 0 to 2")
+	c.fails(2, strings.Fields("pub a x --partition b/1"), "only a number")
 	c.fails(2, strings.Fields("pub a x --partition="), "--partition")
 	c.typing(`{"key":"k","value":"j"}`).fails(1, strings.Fields("pub a --from-json --spread"), "cannot be spread")
 	for _, flag := range []string{"--key", "--partition", "--expect-offset"} {

@@ -61,6 +61,7 @@ var selectors = map[string][]string{
 	"consumer redrive":  {"reason", "subject"},
 	"consumer reject":   {"partition", "stream"},
 	"consumer seek":     {"partition", "stream"},
+	"pub":               {"partition"},
 	"stream purge":      {"id", "key", "partition", "subject"},
 	"stream undelete":   {"id"},
 	"sub":               {"as", "partition", "queue"},

@@ -69,7 +69,7 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
 type pub struct {
 	*cli.Connection
 	key          string
-	partition    uint32
+	partition    partitionFlag
 	spread       bool
 	headers      []string
 	batchRecords int
@@ -105,7 +105,7 @@ func PubCommand(a *cli.App) *cobra.Command {
 	v.Connection = a.Connection(c)
 	f := c.Flags()
 	f.StringVar(&v.key, "key", "", "`KEY` of the records: those of one key stay in one partition, in order")
-	f.Uint32Var(&v.partition, "partition", 0, "publish to partition `N`, counted from 0, whatever the key is")
+	f.Var(&v.partition, "partition", "publish to partition `N`, counted from 0, whatever the key is")
 	f.BoolVar(&v.spread, "spread", false, "spread records without a key over all partitions; they then have no order")
 	f.StringArrayVar(&v.headers, "header", nil, "`NAME=VALUE` beside each record; repeatable")
 	f.IntVar(&v.batchRecords, "batch-records", 0, "most records in a batch, 1 to 65535 (default 65535)")
@@ -137,6 +137,8 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
 	case v.events && (v.whole || v.fromJSON || !fromInput):
 		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, as in --events < FILE"))
+	case v.partition.stream != "":
+		return cli.Usage(c, errors.New("the subject chooses the stream, so give --partition only a number"))
 	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):
 		return cli.Usage(c, errors.New("--spread excludes --key, --partition and --expect-offset, which apply to one partition"))
 	case v.whole && v.fromJSON:
@@ -167,7 +169,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	if v.spread {
 		m.Partition = client.Spread()
 	} else if c.Flags().Changed("partition") {
-		m.Partition = client.ToPartition(v.partition)
+		m.Partition = client.ToPartition(v.partition.number)
 	}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
