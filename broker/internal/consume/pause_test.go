@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -101,4 +102,23 @@ func TestFormerKafkaGroupIsPaused(t *testing.T) {
 	s.owns(c, 0)
 	s.is(c.Close(), nil)
 	s.is(s.admin.PauseConsumerFor(s.ctx, "billing", time.Hour), nil)
+}
+
+// Otherwise why would call the consumer stuck right after a resume.
+func TestPauseIsNoIdleTime(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a")
+	c := s.join()
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), nil)
+	s.owns(c, 0)
+	st := s.nodes[0].Catalog.State().Stream("orders")
+	leader := LeaderOf(t, s.nodes, st)
+	consume.Of(ReplicaOn(t, leader, st)).SamplePace(time.Now())
+	s.readsNothing(c)
+	found, _ := leader.Consumers.Consumers(s.ctx, "billing")
+	for _, state := range found {
+		if state.Idle+state.PositionIdle > 0 {
+			t.Errorf("idle for %v in partition %d", state.Idle, state.Partition)
+		}
+	}
 }
