@@ -21,7 +21,7 @@
 //
 // Records with the same key stay in order. Records without a key stay in order if they have the same subject. If the stream gets more
 // partitions, this order is interrupted once, because the later records of a key may go to another partition.
-// Message.Partition names a partition, or spreads records over all of them.
+// Message.Placement names a partition, or spreads records over all of them.
 //
 // To publish a message again after the application was restarted, give it an ID. The cluster then stores it once:
 //

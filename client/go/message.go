@@ -40,8 +40,8 @@ type Message struct {
 	// Compress has the client compress the batch of this record, as WithCompression does for all batches.
 	Compress bool
 
-	// Partition is ToPartition(n) or Spread(). By default the Key chooses the partition, or without one the Subject.
-	Partition Placement
+	// Placement is ToPartition(n) or Spread(). By default the Key chooses the partition, or without one the Subject.
+	Placement Placement
 }
 
 // addTimes gives the message the headers for its TTL and its Delay.

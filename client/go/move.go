@@ -122,7 +122,7 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 		case b.placed && (to.stream.compacted.Load() || len(*to.stream.producers.Load()) != len(*m.p.stream.producers.Load())):
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // so was the partition number
 		case b.placed:
-			msg.Partition = ToPartition(m.p.partition)
+			msg.Placement = ToPartition(m.p.partition)
 			err = (*to.stream.producers.Load())[m.p.partition].append(msg, t, cost, done.wait, done.call)
 		default:
 			var p *producer

@@ -27,7 +27,7 @@ func Spread() Placement { return Placement{spread: true} }
 
 // placed returns the producer for a message whose Placement is not zero. t may be nil.
 func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (*producer, error) {
-	at := m.Partition
+	at := m.Placement
 	if at.named && uint64(at.number) >= uint64(len(*st.producers.Load())) { // the stream may have grown
 		if _, err := c.askStreamOf(ctx, m.Subject, false); err != nil {
 			return nil, err

@@ -136,7 +136,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
 	b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
-	b.placed = b.placed || m.Partition != Placement{}
+	b.placed = b.placed || m.Placement != Placement{}
 	if w != nil {
 		w.producer.Store(p)
 		w.batch, w.cost = b, cost

@@ -108,7 +108,7 @@ func (c *Client) producerOf(ctx context.Context, m *Message, t *terms) (*produce
 	switch {
 	case err != nil:
 		return nil, err
-	case m.Partition != Placement{}:
+	case m.Placement != Placement{}:
 		return c.placed(ctx, r.stream, m, t)
 	case len(m.Key) == 0:
 		return r.stream.producer(m.Subject, r.key) // gives the same partition as the subject, without a conversion

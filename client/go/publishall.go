@@ -11,7 +11,7 @@ import (
 )
 
 // PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or none.
-// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key or Partition, or if the stream has
+// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key or Placement, or if the stream has
 // one partition. The Ack is that of the first message, and the others have the next offsets.
 //
 // If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of the earlier record with
@@ -87,11 +87,11 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms
 			break
 		}
 		// Two keys may share a partition by chance, which would let a wrong application pass its tests.
-		together := m.Partition.named || len(*r.stream.producers.Load()) == 1 ||
-			bytes.Equal(m.Key, first.Key) && (len(m.Key) > 0 || m.Partition.spread || m.Subject == first.Subject)
-		if r.stream != p.stream || m.Partition != first.Partition || !together {
+		together := m.Placement.named || len(*r.stream.producers.Load()) == 1 ||
+			bytes.Equal(m.Key, first.Key) && (len(m.Key) > 0 || m.Placement.spread || m.Subject == first.Subject)
+		if r.stream != p.stream || m.Placement != first.Placement || !together {
 			err = &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d may belong to another partition than those "+
-				"before it: PublishAll needs messages of one stream with the same Key or Partition", i)}
+				"before it: PublishAll needs messages of one stream with the same Key or Placement", i)}
 		}
 	}
 	return p, err

@@ -106,7 +106,7 @@ func publishOnce(ctx context.Context, c *client.Client) error {
 func spread(ctx context.Context, c *client.Client) error {
 	var got [2]int
 	for range 4 {
-		ack, err := c.Publish(ctx, client.Message{Subject: "clicks", Value: value, Partition: client.Spread()})
+		ack, err := c.Publish(ctx, client.Message{Subject: "clicks", Value: value, Placement: client.Spread()})
 		if err != nil {
 			return err
 		}

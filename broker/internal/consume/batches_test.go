@@ -49,7 +49,7 @@ func (s *shop) put(subject string, partition uint32, values string) {
 	s.t.Helper()
 	var all []client.Message
 	for v := range strings.FieldsSeq(values) {
-		all = append(all, client.Message{Subject: subject, Value: []byte(v), Partition: client.ToPartition(partition)})
+		all = append(all, client.Message{Subject: subject, Value: []byte(v), Placement: client.ToPartition(partition)})
 	}
 	_, err := s.PublishAll(s.ctx, all...)
 	s.is(err, nil)

@@ -167,9 +167,9 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	v.atOffset = c.Flags().Changed("expect-offset")
 	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
 	if v.spread {
-		m.Partition = client.Spread()
+		m.Placement = client.Spread()
 	} else if c.Flags().Changed("partition") {
-		m.Partition = client.ToPartition(v.partition.number)
+		m.Placement = client.ToPartition(v.partition.number)
 	}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
