@@ -151,7 +151,7 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 		c.Backoff = append(c.Backoff, duration("backoff", delay))
 	}
 	for _, field := range []string{"ack_wait", "max_deliveries", "backoff", "dead_letter"} {
-		check(kind == wire.KindQueue || c.Unset()&settingBits[field] != 0, field, "is a setting of queues, and this is a consumer group")
+		check(kind == wire.KindQueue || c.Unset()&settingBits[field] != 0, field, "needs a queue, and this is a consumer group")
 	}
 	check(len(c.Backoff) <= wire.MaxBackoff, "backoff", "has %d delays, limit %d", len(c.Backoff), wire.MaxBackoff)
 	check(len(c.Filters) > 0 && len(c.Filters) <= wire.MaxStreamSubjects, "filters", "give 1 to %d", wire.MaxStreamSubjects)

@@ -98,7 +98,7 @@ func tiering(t *adminv1.Tiering) (*cluster.Tiering, error) {
 	}
 	after := t.GetAfter().AsDuration()
 	if t.After != nil && t.After.CheckValid() != nil || after < 0 || after%time.Millisecond != 0 {
-		return nil, badField("stream.tiering.after", "%s: give whole milliseconds, 0 for no limit", after)
+		return nil, badField("stream.tiering.after", "%s is negative, or not a whole number of milliseconds", after)
 	}
 	return &cluster.Tiering{After: after.Milliseconds(), Bytes: t.LocalBytes}, nil
 }
@@ -111,7 +111,7 @@ func retention(r *adminv1.Retention) (wire.Retention, error) {
 		}
 		out.MaxAge = d.AsDuration()
 		if out.MaxAge < 0 || out.MaxAge%time.Millisecond != 0 {
-			return out, badField("stream.retention.max_age", "%s: give whole milliseconds, 0 for no limit", out.MaxAge)
+			return out, badField("stream.retention.max_age", "%s is negative, or not a whole number of milliseconds", out.MaxAge)
 		}
 	}
 	return out, nil

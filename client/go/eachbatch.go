@@ -20,7 +20,7 @@ import (
 // the next iteration yields them again. The same holds for an incomplete batch when ctx ends.
 func (c *Consumer) EachBatch(ctx context.Context, n int, wait time.Duration, f func([]Record) error) error {
 	if n < 1 || wait < 0 {
-		return fmt.Errorf("tidewire: EachBatch: %d records within %v: ask for at least one, within 0s or more", n, wait)
+		return fmt.Errorf("tidewire: EachBatch: n is %d and wait is %v: n must be at least 1, and wait not negative", n, wait)
 	}
 	if !c.reading.TryLock() {
 		return errIterating

@@ -20,7 +20,8 @@ type Lag struct {
 
 // PartitionLag is the lag in one partition.
 type PartitionLag struct {
-	PartitionID
+	Stream        string
+	Partition     uint32
 	Records       uint64
 	Committed     uint64 // all records below this offset are committed or acked
 	HighWatermark uint64 // the offset that the next record will get
@@ -55,7 +56,7 @@ func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 		if t := time.UnixMilli(int64(b.Oldest)); b.Oldest != 0 && (lag.Oldest.IsZero() || t.Before(lag.Oldest)) {
 			lag.Oldest = t
 		}
-		lag.Partitions = append(lag.Partitions, PartitionLag{parts[i].id(), b.Records, b.Committed, b.HighWatermark})
+		lag.Partitions = append(lag.Partitions, PartitionLag{parts[i].stream.name, parts[i].number, b.Records, b.Committed, b.HighWatermark})
 	}
 	return lag, nil
 }

@@ -15,8 +15,8 @@ func (ps *pauses) has(p *consumerPart) bool { return ps.all || ps.some[p.id()] }
 // also a handler. To pause all members, use package admin or `tidewire consumer pause`.
 func (c *Consumer) Pause() { c.changePauses(func(ps *pauses) { ps.all = true }) }
 
-// Resume undoes Pause and PausePartitions. Each partition continues with its next record.
-func (c *Consumer) Resume() { c.changePauses(func(ps *pauses) { *ps = pauses{} }) }
+// Resume undoes Pause, but not PausePartitions. Each partition continues with its next record.
+func (c *Consumer) Resume() { c.changePauses(func(ps *pauses) { ps.all = false }) }
 
 // PausePartitions is Pause for exactly these partitions. A pause also holds if its partition is assigned later.
 func (c *Consumer) PausePartitions(partitions ...PartitionID) {

@@ -41,10 +41,11 @@ func (c *Client) Stats() Stats {
 
 // AckedBatch describes a batch that the cluster has stored.
 type AckedBatch struct {
-	PartitionID
-	Records int
-	Bytes   int           // after compression
-	Latency time.Duration // from when the client took the first record to the ack, with all retries
+	Stream    string
+	Partition uint32
+	Records   int
+	Bytes     int           // after compression
+	Latency   time.Duration // from when the client took the first record to the ack, with all retries
 }
 
 // WithAckFunc calls f for each acked batch, for example to fill a latency histogram. f runs as a callback of PublishAsync
@@ -58,7 +59,7 @@ func (p *producer) countAckedLocked(b *batch) {
 	c.stats.batches.Add(1)
 	c.stats.bytes.Add(uint64(size))
 	if f := c.cfg.acked; f != nil {
-		acked := AckedBatch{PartitionID{p.stream.name, p.partition}, int(b.count), size, time.Since(b.began)}
+		acked := AckedBatch{p.stream.name, p.partition, int(b.count), size, time.Since(b.began)}
 		c.callbacks.add(batchResult{calls: append(c.callbacks.slice(), completion{call: func(Ack, error) { f(acked) }})})
 	}
 }

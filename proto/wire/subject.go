@@ -74,6 +74,8 @@ func checkTokens[S text](kind string, s S, wildcards bool) error {
 			switch {
 			case !wildcards:
 				return bad("has a wildcard %q: only filters may have one", c)
+			case i == start && !whole && s[i+1] == ',':
+				return bad("has a comma after %q: a comma does not separate filters", c)
 			case !whole:
 				return bad("has %q inside a token: it must be a token of its own", c)
 			case c == '>' && i+1 != len(s):

@@ -248,3 +248,9 @@ func naiveOverlap(a, b string) bool {
 	}
 	return try(nil)
 }
+
+func TestListOfFiltersNamesTheComma(t *testing.T) {
+	if err := ValidFilter("orders.>,refunds.>"); err == nil || !strings.Contains(err.Error(), "a comma does not separate filters") {
+		t.Error(err)
+	}
+}

@@ -32,8 +32,9 @@ func TestGoClientGuide(t *testing.T) {
 func TestGoClientGuideRecord(t *testing.T) {
 	rec := client.NewRecord(client.Message{Subject: "orders.new", Headers: []client.Header{{Name: "Tenant", Value: []byte("eu")}}})
 	rec.Offset = 41
+	tenant, ok := rec.Header("Tenant")
 	client.Delivery{Record: rec}.Ack()
-	if tenant, _ := rec.Header("Tenant"); string(tenant) != "eu" || rec.HeaderCount() != 1 {
+	if !ok || string(tenant) != "eu" || rec.HeaderCount() != 1 {
 		t.Errorf("%+v", rec)
 	}
 }

@@ -155,11 +155,14 @@ func TestMemberPauses(t *testing.T) {
 	s.put("orders.new", 1, "x y")
 	s.reads(c, "x")
 	c.Pause()
-	c.ResumePartitions(client.PartitionID{Stream: "orders"})
+	c.ResumePartitions(client.PartitionID{Stream: "orders", Partition: 1})
 	s.readsNothing(c)
 	s.lags(c.Lag, 4)
 	c.Resume()
-	s.reads(c, "b c d y")
+	s.reads(c, "y")
+	s.readsNothing(c)
+	c.ResumePartitions(client.PartitionID{Stream: "orders", Partition: 0})
+	s.reads(c, "b c d")
 	s.lags(c.Lag, 0)
 }
 

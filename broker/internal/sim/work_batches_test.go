@@ -113,8 +113,9 @@ func (m *batchMember) own(owns bool) client.RebalanceFunc {
 
 func (m *batchMember) handle(batch []client.Record) error {
 	if m.sometimes(8) {
-		m.group.PausePartitions(batch[0].PartitionID())
-		time.AfterFunc(rand.N(time.Second), m.group.Resume)
+		group, id := m.group, batch[0].PartitionID()
+		group.PausePartitions(id)
+		time.AfterFunc(rand.N(time.Second), func() { group.ResumePartitions(id) })
 	}
 	if m.sometimes(4) {
 		time.Sleep(rand.N(500 * time.Millisecond))
