@@ -16,6 +16,9 @@ import (
 // newCall matches a call that a gRPC service has gained. The generated client is an interface, so apidiff counts the call as a break.
 var newCall = regexp.MustCompile(`^- \./proto/\w+/v1\.\w+ServiceClient\.\w+: added$`)
 
+// newVersion begins the line about the one constant that each release has to change.
+const newVersion = "- ./broker.Version: value changed"
+
 // TestGoAPI: apidiff finds no change that breaks a program written against a released build.
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
@@ -34,7 +37,7 @@ func TestGoAPI(t *testing.T) {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(apidiff("-incompatible", released, current)) {
-			if line = strings.TrimSpace(line); !newCall.MatchString(line) {
+			if line = strings.TrimSpace(line); !newCall.MatchString(line) && !strings.HasPrefix(line, newVersion) {
 				t.Errorf("this breaks programs written against %s: %s", release, line)
 			}
 		}

@@ -80,7 +80,7 @@ func TestConsumerChangesItsFilter(t *testing.T) {
 	a.Answer(corr, st, 0, 0, 1, wire.OutcomeDone)
 	a.Settled(1)
 	b.Send((&wire.Consume{Stream: st.ID, Consumer: "billing", Member: "b", Config: Positions("orders.>")}).AppendTo(nil, b.Next()))
-	if e := b.Refused(wire.CodeConsumerExists); !strings.Contains(e.Message, "orders.new") || !strings.Contains(e.Message, "program a") {
+	if e := b.Refused(wire.CodeConsumerExists); !strings.Contains(e.Message, "orders.new") || !strings.Contains(e.Message, "client a") {
 		t.Errorf("%+v", e)
 	}
 	a.Conn.Close()
