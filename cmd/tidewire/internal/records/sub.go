@@ -372,7 +372,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	case bounded && records < v.count:
 		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
 	case v.until.given() && records == 0 && !v.quiet:
-		fmt.Fprintf(v.App.Err, "no record in this range matches %s; compaction, expiry and erasure leave offsets without a record\n", filter)
+		fmt.Fprintf(v.App.Err, "no record in this range matches %s; retention, compaction, expiry and erasure leave offsets without a record\n", filter)
 	}
 	return nil
 }
