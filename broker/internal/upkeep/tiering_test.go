@@ -357,7 +357,9 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			AwaitMoved(t, []*node.Node{leader}, st)
 
 			back := StartNode(t, away.Config().DataDir, Tiers(own), InCluster(leader))
-			Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.Replicas.Tiering.WhyUnmoved(), "all nodes share the object storage") })
+			Eventually(t, "the node says what is wrong", func() bool {
+				return strings.Contains(back.Replicas.Tiering.WhyUnmoved(), "all nodes share the object storage")
+			})
 			if b := back.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Raft.Log().Bounds(); b.Start != 0 {
 				t.Fatalf("the replica has dropped the records below %d, and does not see them in the store", b.Start)
 			}
