@@ -77,7 +77,7 @@ func TestMake(t *testing.T) {
 
 // What a file cannot create is neither exported nor pruned.
 func TestForeignThingsStay(t *testing.T) {
-	now := stateOf(t, "streams: {a: , mirror: , nats: , restoring: }")
+	now := stateOf(t, "streams: {a: {subjects: [a, a.>, later]}, mirror: , nats: , restoring: }")
 	now.Streams[1].Mirror, now.Streams[1].Restoring, now.Streams[2].NatsSettings, now.Streams[3].Restoring = new(adminv1.Mirror), true, "{}", true
 	now.Consumers = []*adminv1.Consumer{
 		{Name: "a.durable", Streams: []string{"a"}, Filters: []string{"a"}},

@@ -108,6 +108,7 @@ func TestMistakes(t *testing.T) {
 		"streams:\n  a:\n    subjects: a, b":             "write a list of subjects as [a, b]",
 		"streams:\n  a:\n    subjects: “a”":              "has quotes",
 		"streams: {a: {keep_latest: 1, tier_after: 1d}}": "keep_latest excludes",
+		"x-a:\n- # b\nstreams: {a: }":                    "this list item is empty",
 		"streams: &x {a: *x}":                            "f:1: the alias *x has no complete anchor",
 		"x-a: &x {}\n---\nstreams: *x":                   "f:3: the alias *x",
 		"streams: {a: {<<: 1}}":                          "the value of << is a single value",

@@ -111,21 +111,19 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 	case !slices.ContainsFunc(c.Filters, exported.overlaps):
 		return "no exported stream captures its filter"
 	case len(c.Filters) > 1 && exported.mayBeKafka(c):
-		return "its filters list all subjects of a stream, as those of a Kafka group do"
+		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
 	}
 	return ""
 }
 
-// mayBeKafka reports whether a consumer has the filters that a Kafka client's commit gives it: all subjects of a stream.
+// mayBeKafka reports whether a consumer has filters that a Kafka client's commit gives it: the subjects of a stream. The
+// stream may have got more since.
 func (e *exportedStreams) mayBeKafka(c *adminv1.Consumer) bool {
-	within := func(some, all []string) bool {
-		return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
-	}
 	return c.Queue == nil && slices.ContainsFunc(c.Streams, func(name string) bool {
-		st := e.named[name]
-		return st != nil && within(st.Subjects, c.Filters) && within(c.Filters, slices.Concat(st.Subjects, st.FormerSubjects))
+		subjects := slices.Concat(e.named[name].GetSubjects(), e.named[name].GetFormerSubjects())
+		return !slices.ContainsFunc(c.Filters, func(f string) bool { return !slices.Contains(subjects, f) })
 	})
 }
 

@@ -43,6 +43,10 @@ func checkDepth(tokens token.Tokens) *Mistake {
 				push(column, "")
 			}
 			if emptyItem(t) {
+				if next := after(t); next.Position.Column == column && next.NextType() == token.MappingValueType {
+					// The parser would take that key, and those after it, for the item.
+					return &Mistake{Line: t.Position.Line, Column: column, What: "this list item is empty: remove the -"}
+				}
 				unclosed++
 			}
 		case token.MappingValueType:
