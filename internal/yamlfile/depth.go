@@ -25,6 +25,7 @@ func checkDepth(tokens token.Tokens) *Mistake {
 			open = open[:len(open)-1]
 		}
 	}
+	var misread *Mistake
 	previous := ""
 	for _, t := range tokens {
 		switch column := t.Position.Column; t.Type {
@@ -45,7 +46,7 @@ func checkDepth(tokens token.Tokens) *Mistake {
 			if emptyItem(t) {
 				if next := after(t); next.Position.Column == column && next.NextType() == token.MappingValueType {
 					// The parser would take that key, and those after it, for the item.
-					return &Mistake{Line: t.Position.Line, Column: column, What: "this list item is empty: remove the -"}
+					misread = &Mistake{Line: t.Position.Line, Column: column, What: "this list item is empty: remove the -"}
 				}
 				unclosed++
 			}
@@ -71,7 +72,7 @@ func checkDepth(tokens token.Tokens) *Mistake {
 		}
 		previous = t.Value
 	}
-	return nil
+	return misread
 }
 
 // emptyItem reports whether t begins a list item that has no value.
