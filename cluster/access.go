@@ -143,7 +143,7 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 // lockout returns an error if nobody could change the rules after cmd, or not the client that asks for cmd. Rules can give rights to names
 // that no client has. So if the client that makes a change keeps its right, there is certainly somebody with that right.
 func (a *Access) lockout(cmd *command) error {
-	with, why := "with this ACL", "it denies the admin permission to everybody who has it on >"
+	with, why := "with this ACL", "it denies the admin permission on > to every administrator"
 	if cmd.Op == opRemoveRules {
 		with, why = "without this ACL", "first give somebody else the admin permission on >"
 	}

@@ -228,7 +228,7 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, [
 	})
 	switch streams := prose.SomeNames(merge(found, nil, false).Streams); {
 	case len(groups) == 0:
-		return nil, nil, badField("stream", "the consumer does not read this stream, but %s", streams)
+		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", streams)
 	case len(groups) > 1:
 		return nil, nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(groups), streams)
 	}

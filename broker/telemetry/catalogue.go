@@ -96,7 +96,7 @@ var (
 	writtenBytes   = define("tidewire_storage_written_bytes_total", counter, "bytes", "Bytes appended to logs and synced, including the catalog's and the frames around entries.")
 	writtenItems   = define("tidewire_storage_written_entries_total", counter, "entries", "Raft entries appended to logs and synced, including the catalog's.")
 	writeAge       = define("tidewire_storage_write_age_seconds", gauge, "seconds", "How long the oldest write under way has been running; 0 if there is none. It grows while a disk hangs.")
-	writeFailed    = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node can no longer serve because a write has failed or its disk is lost. The process is about to exit.")
+	writeFailed    = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node cannot serve because a write has failed or its disk is lost. The process is about to exit.")
 	damaged        = define("tidewire_damaged_ranges_total", counter, "ranges", "Corrupt ranges of records that recovery at start, a reader, or the weekly check of all segments has found. One range may be found often.", "by")
 	repaired       = define("tidewire_repaired_ranges_total", counter, "ranges", "Corrupt ranges that this node has fetched again from another node.")
 

@@ -240,7 +240,7 @@ var commandEntries = []Entry{
 		"The source does not continue the records of the mirror: it was deleted and created again, it has lost records, or --from leads to another server.",
 		"Check --from. Keep the mirror with `tidewire mirror promote`, or delete it with `tidewire stream rm` and mirror the source again."},
 	{MirrorTaken, "the stream is no mirror",
-		"The target has a stream of that name that is not a mirror, or no longer one. `tidewire mirror` never writes into such a stream.",
+		"The target has a stream of that name that is not a mirror, or has been promoted. `tidewire mirror` never writes into such a stream.",
 		"Check --to. If the stream is not needed, delete it with `tidewire stream rm`."},
 	{QuotaRate, "slowed down by a quota",
 		"The node did not answer within --timeout, and this client or others of its role have reached a rate of their quota.",

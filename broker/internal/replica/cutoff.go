@@ -117,7 +117,7 @@ func (rs *Replicas) WatchContact() {
 // tellCutOff tells the log and the doors that the node is cut off, or is not any more.
 func (rs *Replicas) tellCutOff(is bool) {
 	if !is {
-		rs.Log.Info("this node is no longer partitioned")
+		rs.Log.Info("this node reaches the cluster again")
 	} else if !rs.Stalled.Load() { // WatchWrites has logged that
 		rs.Log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
 	}

@@ -147,7 +147,7 @@ func (cn *Connection) learn(cluster string) {
 		cn.App.rememberCluster(e, cn.Cluster)
 	default:
 		fmt.Fprintf(cn.App.Err, "context %s points to cluster %s, and protects %s, to which it first pointed; "+
-			"if that cluster no longer exists, remove the context and add it again\n", e.Name, cn.Cluster, e.Cluster)
+			"if that cluster is gone, remove the context and add it again\n", e.Name, cn.Cluster, e.Cluster)
 	}
 }
 
