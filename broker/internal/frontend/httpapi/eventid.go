@@ -20,7 +20,7 @@ import (
 //
 // 1 is the version. Each stream follows a ~, with its name, its id, and the next offset of each partition from 0 on. Numbers are in base 36. A
 // partition without an offset, like a stream that is not there, is newer than the id: reading begins with its first record.
-// The optional last field is the valid_time of the stream's positions, in Unix ms.
+// The optional last field is the latest valid_time of the stream's positions, in Unix ms.
 const idVersion = "1"
 
 // mostIDBytes keeps Last-Event-ID below what proxies and package web take in a header.
@@ -51,17 +51,19 @@ func (ps *positions) pass(r *logv1.Record) *logv1.Position {
 func (ps positions) appendID(dst []byte) []byte {
 	dst = append(dst, idVersion...)
 	var partition uint32
+	var valid int64
 	for i, p := range ps {
 		if i == 0 || p.StreamId != ps[i-1].StreamId {
 			dst = append(append(append(dst, '~'), p.Stream...), ':')
-			dst, partition = append(strconv.AppendUint(dst, p.StreamId, 36), ':'), 0
+			dst, partition, valid = append(strconv.AppendUint(dst, p.StreamId, 36), ':'), 0, 0
 		}
 		for ; partition < p.Partition; partition++ {
 			dst = append(dst, ',')
 		}
 		dst = strconv.AppendUint(dst, p.Offset, 36)
-		if last := i+1 == len(ps) || ps[i+1].StreamId != p.StreamId; last && p.ValidTime != nil {
-			dst = strconv.AppendInt(append(dst, ':'), p.ValidTime.AsTime().UnixMilli(), 36)
+		valid = max(valid, p.ValidTime.AsTime().UnixMilli())
+		if last := i+1 == len(ps) || ps[i+1].StreamId != p.StreamId; last && valid > 0 {
+			dst = strconv.AppendInt(append(dst, ':'), valid, 36)
 		}
 	}
 	return dst

@@ -112,9 +112,8 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		return err
 	}
 	for _, record := range r.Records {
-		if p := e.at.pass(record); p.ValidTime == nil {
-			p.ValidTime = e.records.ValidTime(p.StreamId)
-		}
+		p := e.at.pass(record)
+		p.ValidTime = e.records.ValidTime(p.StreamId, p.ValidTime, record.StoredTime.AsTime())
 		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
 			return err
 		}

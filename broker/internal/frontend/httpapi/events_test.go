@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -199,4 +200,49 @@ func TestEventIDFormatGate(t *testing.T) {
 		u.publish("orders", "1")
 		u.follow("orders", "Last-Event-ID", s.id).values("1")
 	}
+}
+
+// The catalog of a copied directory shows no restore.
+func TestResumeInCopyOfDirectory(t *testing.T) {
+	t.Parallel()
+	dir, copied := t.TempDir(), t.TempDir()
+	n := StartNode(t, dir)
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	visit(t, n).publish("orders.eu", "0")
+	StopNode(t, n)
+	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	n = StartNode(t, dir)
+	u := visit(t, n)
+	s := u.follow("orders.eu")
+	early := s.id
+	u.publish("orders.eu", "lost 1", "lost 2", "lost 3")
+	s.values("lost 1", "lost 2", "lost 3")
+	StopNode(t, n)
+
+	u = visit(t, StartNode(t, copied))
+	u.publish("orders.us", "1")
+	u.publish("orders.eu", "2", "3", "4")
+	s = u.open("orders.eu", "Last-Event-ID", s.id)
+	s.expect("gap", "was restored", `"next_offset":2`)
+	s.expect("ready")
+	s.values("2", "3", "4")
+	u.follow("orders.eu", "Last-Event-ID", early).values("2", "3", "4")
+}
+
+// A stream of another cluster, such as that of a mirror, can have the id of the reader's stream.
+func TestResumeAtOtherCluster(t *testing.T) {
+	t.Parallel()
+	start := func(stream string) *user {
+		n := StartNode(t, t.TempDir())
+		CreateOn(t, n, cluster.StreamSpec{Name: stream})
+		u := visit(t, n)
+		u.publish(stream, "0")
+		return u
+	}
+	other := start("shop.refunds")
+	id := start("shop.orders").follow("shop.>").id
+	other.publish("shop.refunds", "1")
+	other.follow("shop.>", "Last-Event-ID", id).values("0", "1")
 }

@@ -194,21 +194,9 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		if interval > 0 {
 			saved = tellDeleted(s.node.State(), saved, f)
 		}
-		positions := make([]client.Position, 0, len(saved))
-		for _, p := range saved {
-			id := p.StreamId
-			if id == 0 {
-				st, err := c.Stream(ctx, p.Stream)
-				if err != nil {
-					return nil, calls.InField("positions", wireError(err))
-				}
-				id = st.ID
-			}
-			at := client.Position{Stream: p.Stream, StreamID: id, Partition: p.Partition, Offset: p.Offset}
-			if err := s.rewindRestored(ctx, c, r.Filter, &at, p.ValidTime, f); err != nil {
-				return nil, err
-			}
-			positions = append(positions, at)
+		positions, err := s.checkPositions(ctx, c, r.Filter, saved, f)
+		if err != nil {
+			return nil, err
 		}
 		options = append(options, client.FromPositions(positions))
 	}

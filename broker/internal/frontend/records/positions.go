@@ -19,10 +19,15 @@ var errReportDue = errors.New("it is time to send the positions")
 // reporting returns the records of a subscription, and adds its positions to f: at first, and then at an interval. It does so between two
 // iterations, when each record before the positions is in f.
 func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f *feed) func(context.Context) iter.Seq2[client.Record, error] {
+	next := make(map[place]uint64) // the offsets that f.valid covers
 	untilDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
 		ctx, cancel := context.WithTimeoutCause(ctx, interval, errReportDue)
 		defer cancel()
 		for rec, err := range sub.All(ctx) {
+			if err == nil {
+				id := rec.StreamID()
+				next[place{id, rec.Partition}], f.valid[id] = rec.Offset+1, s.ValidTime(id, f.valid[id], rec.Stored())
+			}
 			if due = errors.Is(err, errReportDue); due || !yield(rec, err) {
 				break
 			}
@@ -34,8 +39,9 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 			for due := true; due; due = untilDue(ctx, yield) {
 				out := new(logv1.ConsumeStreamResponse)
 				for _, p := range sub.Positions() {
-					if f.valid[p.StreamID] == nil {
-						f.valid[p.StreamID] = s.ValidTime(p.StreamID)
+					// The subscription has passed records that do not match, and their times are unknown.
+					if at := (place{p.StreamID, p.Partition}); next[at] != p.Offset || f.valid[p.StreamID] == nil {
+						next[at], f.valid[p.StreamID] = p.Offset, s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
 					}
 					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,
 						Offset: p.Offset, ValidTime: f.valid[p.StreamID]})
