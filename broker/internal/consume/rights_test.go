@@ -132,6 +132,16 @@ func TestJoinTellsWhatItChanges(t *testing.T) {
 	}
 }
 
+func TestRefusedJoinNamesNoSubject(t *testing.T) {
+	s := startTeams(t)
+	PutConsumer(t, s.node, s.jobs.ID, "workers", queueOf("jobs.merger"))
+	_, err := s.join(s.client("guest"), "workers", "jobs.public")
+	if !errors.Is(err, client.ErrDenied) || strings.Contains(err.Error(), "merger") {
+		t.Errorf("the guest gets %v", err)
+	}
+	s.audited("jobs.merger")
+}
+
 func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
 	s := startTeams(t)
 	ctx, reader := Short(t), s.client("reader")

@@ -44,15 +44,20 @@ func Authorize(may Rights, name string, has, next *Consumer) error {
 		return err
 	}
 	err := has.allowedBy(may)
-	if denied, ok := errors.AsType[*auth.DeniedError](err); ok { // the client has not named the subject, so the error says why it matters
-		explained := *denied
-		explained.Advice = fmt.Sprintf("consumer %q exists and uses that subject", name)
-		if denied.Advice != "" {
-			explained.Advice += "; " + denied.Advice
-		}
-		return &explained
+	denied, ok := errors.AsType[*auth.DeniedError](err)
+	switch {
+	case !ok:
+		return err
+	case denied.Action == auth.Read: // the client may not see the consumer, so only the audit log names the subject
+		return &auth.DeniedError{Identity: denied.Identity, Action: "use the consumer", Resource: name,
+			Advice: "it needs the permission read on all that the consumer reads, which an administrator can give with `tidewire acl allow`"}
 	}
-	return err
+	explained := *denied // the client has not named the subject, so the error says why it matters
+	explained.Advice = fmt.Sprintf("consumer %q exists and uses that subject", name)
+	if denied.Advice != "" {
+		explained.Advice += "; " + denied.Advice
+	}
+	return &explained
 }
 
 func (c *Consumer) allowedBy(may Rights) error {
