@@ -116,7 +116,9 @@ func (v *sub) parseUntil(from cli.Place, now time.Time) (bound, error) {
 			"--no-follow ends with the newest record", v.untilText)
 	case v.last > 0:
 		return bound{}, errors.New("--last counts from the newest record, so it excludes --until: give --from")
-	case noOffset == nil && last < first, noOffset != nil && (at.Since.Before(from.Since) || from.Word == "next" && at.Since.Before(now)):
+	case noOffset == nil && last < first:
+		return bound{}, fmt.Errorf("--until %d is before --from %d", last, first)
+	case noOffset != nil && (at.Since.Before(from.Since) || from.Word == "next" && at.Since.Before(now)):
 		return bound{}, fmt.Errorf("--until %s is before --from; a duration such as 10m means ago, and +10m means from now", v.untilText)
 	case noOffset == nil:
 		return bound{end: min(last, math.MaxUint64-1) + 1}, v.clarify("until", at)
