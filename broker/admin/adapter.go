@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/outlook"
@@ -68,7 +69,7 @@ var errNoDeclare = lacks("NO_CONSUMERS", "this node cannot create, update or pau
 
 func (*adapter) DeclaresConsumers() error { return errNoDeclare }
 
-func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consume, bool) error {
+func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consume, scope.Intent) error {
 	return errNoDeclare
 }
 

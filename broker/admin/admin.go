@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/outlook"
@@ -73,8 +74,8 @@ type fullNode interface {
 	// Restore adds records from a backup to a partition, and returns where the partition ends then.
 	Restore(context.Context, Restore) (end uint64, err error)
 	// DeclareConsumer creates a consumer in the partitions of the streams that lack it, with the caller's permissions. Only
-	// with update may it change an existing one.
-	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, update bool) error
+	// with ToUpdate may it change an existing one.
+	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error
 	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
 	DeclaresConsumers() error
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.

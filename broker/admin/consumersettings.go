@@ -39,7 +39,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err == nil {
-		err = s.node.DeclareConsumer(ctx, streams, q, false)
+		err = s.node.DeclareConsumer(ctx, streams, q, scope.ToCreate)
 	}
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 		streams, err = s.streamsAfter(ctx, all, q, streams)
 	}
 	if err == nil {
-		err = s.node.DeclareConsumer(ctx, streams, q, true)
+		err = s.node.DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 	}
 	unmatched := slices.DeleteFunc(found, func(c ConsumerState) bool { return hasStream(streams, c.Stream) })
 	if err == nil && len(unmatched) > 0 {
@@ -235,8 +235,8 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, [
 	return all, groups[0], s.allAnswer(ctx, groups[0], silent)
 }
 
-// complete creates a consumer in the partitions of its streams that no member has joined yet. It begins there with the
-// first record. complete returns the states of all partitions.
+// complete creates a consumer in the partitions of its streams that no member has joined yet. It fails if one of them has
+// records, because only the members know where the consumer begins. complete returns the states of all partitions.
 func (s *Server) complete(ctx context.Context, found []ConsumerState) (_ []ConsumerState, err error) {
 	added := false
 	for rest := found; len(rest) > 0; {
@@ -246,7 +246,7 @@ func (s *Server) complete(ctx context.Context, found []ConsumerState) (_ []Consu
 		}
 		if rest = rest[n:]; n < len(first.Stream.Partitions) {
 			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
-			if err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, true); err != nil {
+			if err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, scope.ToComplete); err != nil {
 				return nil, err
 			}
 			added = true

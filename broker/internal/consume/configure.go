@@ -27,18 +27,8 @@ type Applicant struct {
 	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
 	NameIsFree bool
 
-	Intent Intent
+	Intent scope.Intent
 }
-
-// Intent says what an Applicant wants to do with a consumer.
-type Intent int
-
-// The intents. The last two are those of the admin API.
-const (
-	ToJoin   Intent = iota
-	ToCreate        // an existing consumer must stay as it is
-	ToUpdate
-)
 
 // joinPlan is what a CONSUME does to its consumer.
 type joinPlan struct {
@@ -110,6 +100,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 			return p, err
 		}
 	}
+	needsStart := who.Intent == scope.ToComplete && !a.empty()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
@@ -140,9 +131,9 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	switch other := a.otherFilterLocked(q); {
 	case has != nil && has.Kind != q.Config.Kind:
 		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
-	case p.changes != "" && who.Intent == ToCreate:
+	case p.changes != "" && who.Intent == scope.ToCreate:
 		err = taken("consumer %q exists, and this would change %s: update it, or choose another name", q.Consumer, p.changes)
-	case p.exists && who.Intent == ToUpdate && a.ofKafkaLocked(c):
+	case p.exists && who.Intent == scope.ToUpdate && a.ofKafkaLocked(c):
 		err = taken("consumer %q is a Kafka group, whose clients have its settings", q.Consumer)
 	case other != nil:
 		err = taken("client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
@@ -157,6 +148,10 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
 		err = &raft.NotLeaderError{Group: a.part.Group}
+	case c == nil && needsStart:
+		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+			"consumer %q has no offset in %s/%d, because no member has joined that partition yet: "+
+				"start a member or call CreateConsumer, which choose where it begins, and try again", q.Consumer, st.Name, a.part.Number)}
 	}
 	if err == nil && p.changes != "" { // a new filter may match the subject that the queue keeps
 		err = checkLetterLoop(&p.config)
@@ -164,9 +159,16 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	return p, err
 }
 
+// empty reports whether the partition has no records.
+func (a *Partition) empty() bool {
+	first, firstErr := a.part.Resolve(wire.Start{From: wire.FromFirst})
+	next, nextErr := a.part.Resolve(wire.Start{From: wire.FromNext})
+	return firstErr == nil && nextErr == nil && first == next
+}
+
 // keptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
 func (who *Applicant) keptSettings(q *wire.Consume) wire.SettingBits {
-	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && who.Intent == ToJoin {
+	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && who.Intent == scope.ToJoin {
 		return all
 	}
 	return q.Keep

@@ -3,6 +3,7 @@
 package consume_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -56,10 +57,10 @@ func (s *shop) savesPause(st *cluster.Stream, want int64) {
 func TestPauseOfQueueEnds(t *testing.T) {
 	s := openShop(t)
 	s.put("orders.new", 0, "a")
-	s.put("orders.new", 1, "b")
 	st := s.nodes[0].Catalog.State().Stream("orders")
 	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
 	s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
+	s.put("orders.new", 1, "b")
 	q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
 	s.is(err, nil)
 	if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
@@ -69,6 +70,35 @@ func TestPauseOfQueueEnds(t *testing.T) {
 	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
 	fetchJobs(t, q, 2)
 	s.savesPause(st, 0)
+}
+
+// The first member was killed before it had joined all partitions.
+func TestPauseAndUpdateChooseNoStart(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 1, "old")
+	st := s.nodes[0].Catalog.State().Stream("orders")
+	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "billing", Positions("*.new"))
+	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
+	s.is(s.admin.UpdateConsumer(s.ctx, admin.Consumer{Name: "billing", ExpireAfter: time.Hour}), client.ErrUnsupported)
+	s.is(s.admin.CreateConsumer(s.ctx, admin.Consumer{Name: "billing", Filters: []string{"*.new"}, FromNext: true}), nil)
+	s.is(s.admin.PauseConsumerFor(s.ctx, "billing", time.Millisecond), nil)
+	s.put("orders.new", 1, "new")
+	s.reads(s.join(), "new")
+}
+
+func TestNewStreamWaitsForPause(t *testing.T) {
+	s := startTeams(t)
+	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("*.new"))
+	if _, err := adminv1.NewConsumerAdminServiceClient(s.grpc("team")).PauseConsumer(Short(t),
+		&adminv1.PauseConsumerRequest{Consumer: "billing"}); err != nil {
+		t.Fatal(err)
+	}
+	ReplicaOn(t, s.node, s.jobs).Raft.Close()
+	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromFirst}}
+	_, err := consume.Of(ReplicaOn(t, s.node, s.dead)).Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly})
+	if !errors.Is(err, &wire.Error{Code: wire.CodeUndecided}) {
+		t.Errorf("while the stream with the pause does not answer, the join gets %v", err)
+	}
 }
 
 // An older leader would take the request for a seek.

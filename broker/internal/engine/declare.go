@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -31,7 +32,7 @@ func (c *Caller) ConfigureConsumer(ctx context.Context, a *consume.Partition, q 
 type declareRequest struct {
 	Client  auth.Identity
 	Consume wire.Consume
-	Intent  consume.Intent
+	Intent  scope.Intent
 	Check   bool // change nothing
 }
 
@@ -40,7 +41,7 @@ const declaresAtOnce = 32
 
 // DeclareConsumer creates or updates a consumer in all partitions of the streams, one stream after the other. It first
 // asks all leaders, and changes nothing if one refuses. It is idempotent.
-func (c *Caller) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent consume.Intent) error {
+func (c *Caller) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error {
 	if err := c.engine.AllRead(cluster.FormatConsumers); err != nil {
 		return err
 	}

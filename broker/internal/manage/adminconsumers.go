@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -40,10 +41,6 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.Consume
 
 func (*adminNode) DeclaresConsumers() error { return nil }
 
-func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, update bool) error {
-	intent := consume.ToCreate
-	if update {
-		intent = consume.ToUpdate
-	}
+func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error {
 	return a.manager.engine.As(*calls.Caller(ctx)).DeclareConsumer(ctx, streams, q, intent)
 }

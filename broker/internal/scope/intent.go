@@ -1,0 +1,12 @@
+package scope
+
+// Intent says what a client wants to do with a consumer.
+type Intent int
+
+// The intents. All but the first are those of the admin API.
+const (
+	ToJoin   Intent = iota
+	ToCreate        // an existing consumer must stay as it is
+	ToUpdate
+	ToComplete // add it to a partition that no member has joined; its start is unknown, so the partition must be empty
+)
