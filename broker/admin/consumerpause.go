@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,8 +36,7 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 	if found, err = s.complete(ctx, found); err != nil { // a join would create the missing parts without the pause
 		return nil, err
 	}
-	change.Check = false
-	if _, err := changeAll(ctx, all, change, found); err != nil {
+	if err := s.setPause(ctx, all, found, until); err != nil {
 		return nil, err
 	}
 	return &adminv1.PauseConsumerResponse{PausedUntil: timestamppb.New(time.UnixMilli(until))}, nil
@@ -47,10 +47,30 @@ func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRe
 	all, found, err := s.findOne(ctx, r.Consumer, r.Stream)
 	paused := slices.ContainsFunc(found, func(c ConsumerState) bool { return c.PausedUntil != 0 })
 	if err == nil && paused {
-		_, err = changeAll(ctx, all, ConsumerChange{Name: r.Consumer, PauseUntil: new(int64)}, found)
+		err = s.setPause(ctx, all, found, 0)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return &adminv1.ResumeConsumerResponse{WasPaused: paused}, nil
+}
+
+// setPause pauses a consumer until a time, or resumes it with 0. A member that joins another stream meanwhile copies the
+// old value there. A second pass, over all streams that the filters match, waits for such joins and corrects them.
+func (s *Server) setPause(ctx context.Context, all Consumers, found []ConsumerState, until int64) error {
+	change := ConsumerChange{Name: found[0].Name, PauseUntil: &until}
+	if _, err := changeAll(ctx, all, change, found); err != nil {
+		return err
+	}
+	partitions := 0
+	for _, st := range s.node.State().Living() {
+		if scope.Reaches(found[0].Config.Filters, st) {
+			change.Streams, partitions = append(change.Streams, st.ID), partitions+len(st.Partitions)
+		}
+	}
+	if partitions == len(found) {
+		return nil
+	}
+	_, err := changeAll(ctx, all, change, found)
+	return err
 }

@@ -152,7 +152,8 @@ func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([
 	}
 	leading := make([]*replica.Partition, 0)
 	for _, p := range cs.replicas.Partitions.All() {
-		if p.Raft.IsLeader() {
+		// A new partition that is copying its consumers would miss a change, so it counts as silent.
+		if p.Raft.IsLeader() && (r.Name == "" || r.Routine || r.Groups || !Of(p).inherits()) {
 			leading = append(leading, p)
 		}
 	}

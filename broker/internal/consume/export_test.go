@@ -30,8 +30,8 @@ func (g *group) Unreadable(err error) bool        { return g.unreadable(err) }
 
 var HoldersOf = holdersOf
 
-func (i *inheritance) Inheriting() bool { return i.inheriting }
-func (m *Member) Parked() bool          { return m.parked }
+func (a *Partition) Inherits() bool { return a.inherits() }
+func (m *Member) Parked() bool      { return m.parked }
 
 const MostPosted = mostPosted
 const PartHeader = partHeader

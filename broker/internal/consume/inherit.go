@@ -38,6 +38,12 @@ func (a *Partition) inheritLocked() {
 	}
 }
 
+func (a *Partition) inherits() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.inheriting
+}
+
 // The wait before partition 0 is asked again doubles each time.
 const (
 	firstInheritPause = 20 * time.Millisecond

@@ -27,11 +27,7 @@ func TestConsumersInNewPartition(t *testing.T) {
 	Grow(t, n, "orders", 2)
 	w.Topology() // the node tells each producer, which would otherwise get this frame in place of an ACK
 	added := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 1}])
-	Eventually(t, "the consumers are known in the new partition", func() bool {
-		added.Mu().Lock()
-		defer added.Mu().Unlock()
-		return !added.Inheriting()
-	})
+	Eventually(t, "the consumers are known in the new partition", func() bool { return !added.Inherits() })
 	w.Fill(w.StreamOf("orders"), 1, Values("orders", 2, "%d"))
 	begins(1, "known", 0)
 	begins(1, "new", 2)

@@ -13,6 +13,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/saved"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -98,6 +99,29 @@ func TestNewStreamWaitsForPause(t *testing.T) {
 	_, err := consume.Of(ReplicaOn(t, s.node, s.dead)).Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly})
 	if !errors.Is(err, &wire.Error{Code: wire.CodeUndecided}) {
 		t.Errorf("while the stream with the pause does not answer, the join gets %v", err)
+	}
+}
+
+// The first join in another stream reads the pause before the resume, and stores it afterwards.
+func TestResumeDuringFirstJoin(t *testing.T) {
+	s := startTeams(t)
+	config, a := Positions("*.new"), admin.New(s.client("team"))
+	defer a.Close()
+	PutConsumer(t, s.node, s.jobs.ID, "billing", config)
+	if err := a.PauseConsumer(Short(t), "billing"); err != nil {
+		t.Fatal(err)
+	}
+	first, joined := consume.Of(ReplicaOn(t, s.node, s.jobs)), consume.Of(ReplicaOn(t, s.node, s.dead))
+	release, resumed := joined.Claim("billing"), make(chan error)
+	go func() { resumed <- a.ResumeConsumer(Short(t), "billing") }()
+	Eventually(t, "the first stream is resumed", func() bool { return first.States("billing")[0].PausedUntil == 0 })
+	err := joined.Command(func(c *consumers.Commands) {
+		c.Configure("billing", 0, &config)
+		c.Pause("billing", wire.PausedUntilResumed)
+	})
+	release()
+	if err = errors.Join(err, <-resumed); err != nil || joined.States("billing")[0].PausedUntil != 0 {
+		t.Errorf("the other stream has %+v, %v", joined.States("billing"), err)
 	}
 }
 
