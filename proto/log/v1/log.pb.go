@@ -1079,8 +1079,11 @@ type ConsumeStreamRequest struct {
 	// The node sends positions before the first record, and then at this interval, which is at least 100 ms. Before that, it sends the problem
 	// UNKNOWN_STREAM for each stream in positions that is deleted. Absent: never. Only in the first request, and not with a consumer or a queue.
 	PositionsInterval *durationpb.Duration `protobuf:"bytes,9,opt,name=positions_interval,json=positionsInterval,proto3" json:"positions_interval,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Further filters of a consumer or a queue. All members must give the same filters, in any order. Only in the first request. A node before
+	// 0.2.0 ignores them.
+	MoreFilters   []string `protobuf:"bytes,10,rep,name=more_filters,json=moreFilters,proto3" json:"more_filters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumeStreamRequest) Reset() {
@@ -1172,6 +1175,13 @@ func (x *ConsumeStreamRequest) GetAnswers() []*Answer {
 func (x *ConsumeStreamRequest) GetPositionsInterval() *durationpb.Duration {
 	if x != nil {
 		return x.PositionsInterval
+	}
+	return nil
+}
+
+func (x *ConsumeStreamRequest) GetMoreFilters() []string {
+	if x != nil {
+		return x.MoreFilters
 	}
 	return nil
 }
@@ -2481,7 +2491,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x1a\n" +
 	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\x129\n" +
 	"\n" +
-	"valid_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tvalidTime\"\xa3\x03\n" +
+	"valid_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tvalidTime\"\xc6\x03\n" +
 	"\x14ConsumeStreamRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12,\n" +
 	"\x05start\x18\x02 \x01(\v2\x16.tidewire.log.v1.StartR\x05start\x127\n" +
@@ -2491,7 +2501,9 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x05queue\x18\x06 \x01(\tR\x05queue\x12E\n" +
 	"\x0equeue_settings\x18\a \x01(\v2\x1e.tidewire.log.v1.QueueSettingsR\rqueueSettings\x121\n" +
 	"\aanswers\x18\b \x03(\v2\x17.tidewire.log.v1.AnswerR\aanswers\x12H\n" +
-	"\x12positions_interval\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11positionsInterval\"\xc2\x01\n" +
+	"\x12positions_interval\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11positionsInterval\x12!\n" +
+	"\fmore_filters\x18\n" +
+	" \x03(\tR\vmoreFilters\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +

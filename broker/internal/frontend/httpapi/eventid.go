@@ -20,7 +20,8 @@ import (
 //
 // 1 is the version. Each stream follows a ~, with its name, its id, and the next offset of each partition from 0 on. Numbers are in base 36. A
 // partition without an offset, like a stream that is not there, is newer than the id: reading begins with its first record.
-// The optional last field is the latest valid_time of the stream's positions, in Unix ms.
+// The optional last field is the latest valid_time of the stream's positions, in Unix ms. A position that the node
+// could not check yet keeps its earlier time, after a dot: a.my9x1000. A dot alone repeats the last such time.
 const idVersion = "1"
 
 // mostIDBytes keeps Last-Event-ID below what proxies and package web take in a header.
@@ -48,21 +49,60 @@ func (ps *positions) pass(r *logv1.Record) *logv1.Position {
 	return p
 }
 
+// streams yields the positions of each stream, and their latest valid_time.
+func (ps positions) streams(yield func(positions, *timestamppb.Timestamp) bool) {
+	for len(ps) > 0 {
+		n, latest := 1, ps[0].ValidTime
+		for ; n < len(ps) && ps[n].StreamId == ps[0].StreamId; n++ {
+			if millis(ps[n].ValidTime) > millis(latest) {
+				latest = ps[n].ValidTime
+			}
+		}
+		if !yield(ps[:n], latest) {
+			return
+		}
+		ps = ps[n:]
+	}
+}
+
+// align gives the positions of each stream their latest time, which keeps the id short. The times in keep stay.
+func (ps positions) align(keep map[int64]bool) {
+	for stream, latest := range ps.streams {
+		for _, p := range stream {
+			if p.ValidTime != latest && !keep[millis(p.ValidTime)] {
+				p.ValidTime = latest
+			}
+		}
+	}
+}
+
+// millis returns 0 for nil.
+func millis(t *timestamppb.Timestamp) int64 { return t.AsTime().UnixMilli() }
+
+func parseTime(text string) *timestamppb.Timestamp {
+	ms, _ := strconv.ParseUint(text, 36, 63)
+	return timestamppb.New(time.UnixMilli(int64(ms)))
+}
+
 func (ps positions) appendID(dst []byte) []byte {
 	dst = append(dst, idVersion...)
-	var partition uint32
-	var valid int64
-	for i, p := range ps {
-		if i == 0 || p.StreamId != ps[i-1].StreamId {
-			dst = append(append(append(dst, '~'), p.Stream...), ':')
-			dst, partition, valid = append(strconv.AppendUint(dst, p.StreamId, 36), ':'), 0, 0
+	var earlier int64
+	for stream, latest := range ps.streams {
+		dst = append(append(append(dst, '~'), stream[0].Stream...), ':')
+		dst = append(strconv.AppendUint(dst, stream[0].StreamId, 36), ':')
+		partition, valid := uint32(0), millis(latest)
+		for _, p := range stream {
+			for ; partition < p.Partition; partition++ {
+				dst = append(dst, ',')
+			}
+			dst = strconv.AppendUint(dst, p.Offset, 36)
+			if own := millis(p.ValidTime); own > 0 && own < valid {
+				if dst = append(dst, '.'); own != earlier {
+					dst, earlier = strconv.AppendInt(dst, own, 36), own
+				}
+			}
 		}
-		for ; partition < p.Partition; partition++ {
-			dst = append(dst, ',')
-		}
-		dst = strconv.AppendUint(dst, p.Offset, 36)
-		valid = max(valid, p.ValidTime.AsTime().UnixMilli())
-		if last := i+1 == len(ps) || ps[i+1].StreamId != p.StreamId; last && valid > 0 {
+		if valid > 0 {
 			dst = strconv.AppendInt(append(dst, ':'), valid, 36)
 		}
 	}
@@ -76,6 +116,7 @@ func parseID(id string) (ps positions, err error) {
 	if len(id) > mostIDBytes {
 		return nil, errBadID
 	}
+	var earlier *timestamppb.Timestamp
 	for _, stream := range strings.Split(id, "~")[1:] {
 		fields := strings.Split(stream, ":")
 		if len(fields) < 3 || fields[0] != "" && wire.ValidStreamName(fields[0]) != nil { // the name of a stream that was deleted at once is not known
@@ -87,12 +128,19 @@ func parseID(id string) (ps positions, err error) {
 		}
 		var valid *timestamppb.Timestamp
 		if len(fields) > 3 {
-			ms, _ := strconv.ParseUint(fields[3], 36, 63)
-			valid = timestamppb.New(time.UnixMilli(int64(ms)))
+			valid = parseTime(fields[3])
 		}
 		for partition, text := range strings.Split(fields[2], ",") {
-			if offset, err := strconv.ParseUint(text, 36, 64); err == nil {
-				ps = append(ps, &logv1.Position{Stream: fields[0], StreamId: number, Partition: uint32(partition), Offset: offset, ValidTime: valid})
+			text, own, unchecked := strings.Cut(text, ".")
+			p := &logv1.Position{Stream: fields[0], StreamId: number, Partition: uint32(partition), ValidTime: valid}
+			if own != "" {
+				earlier = parseTime(own)
+			}
+			if unchecked {
+				p.ValidTime = earlier
+			}
+			if p.Offset, err = strconv.ParseUint(text, 36, 64); err == nil {
+				ps = append(ps, p)
 			}
 		}
 	}

@@ -43,6 +43,7 @@ type events struct {
 	broken bool            // a write has failed
 	late   *time.Timer     // ends a call that does not get ready
 	at     positions
+	saved  map[int64]bool // the times in the client's id: a position that still has one may be unchecked
 	buffer []byte
 }
 
@@ -52,7 +53,10 @@ func follow(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	e := &events{exchange: x, at: slices.Clone(first.Positions)}
+	e := &events{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
+	for _, p := range e.at {
+		e.saved[millis(p.ValidTime)] = true
+	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
 	e.late = time.AfterFunc(max(first.PositionsInterval.AsDuration(), readyTime), func() { cancel(errNotReady) })
@@ -113,6 +117,9 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 	}
 	for _, record := range r.Records {
 		p := e.at.pass(record)
+		if e.saved[millis(p.ValidTime)] { // a record comes only after the check
+			p.ValidTime = nil
+		}
 		p.ValidTime = e.records.ValidTime(p.StreamId, p.ValidTime, record.StoredTime.AsTime())
 		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
 			return err
@@ -146,6 +153,7 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 // event writes the present id, and the lines that fields appends.
 func (e *events) event(fields func([]byte) []byte) error {
 	const name = "id: "
+	e.at.align(e.saved)
 	b := e.at.appendID(append(e.buffer[:0], name...))
 	if len(b) > len(name)+mostIDBytes {
 		return errLongID

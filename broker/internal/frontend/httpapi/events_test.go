@@ -170,10 +170,7 @@ func TestResumeAfterRestore(t *testing.T) {
 	check(Operator(n).Restore(ctx, admin.Restore{Stream: st.ID, Runs: backup}))
 	check(Operator(n).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
 	resume := func(id string) *source {
-		s := u.open("orders", "Last-Event-ID", id)
-		s.expect("gap", "was restored", `"next_offset":2`)
-		s.expect("ready")
-		return s
+		return u.open("orders", "Last-Event-ID", id).rewound(`"next_offset":2`)
 	}
 	beyondEnd := resume(late)
 	u.publish("orders", "2", "3", "4")
@@ -202,6 +199,18 @@ func TestEventIDFormatGate(t *testing.T) {
 	}
 }
 
+// rewound expects the events ready and gap. Their order depends on how long the check of the id takes.
+func (s *source) rewound(to string) *source {
+	s.t.Helper()
+	if event, data := s.block(); event == "ready" {
+		s.expect("gap", "was restored", to)
+	} else {
+		answer{t: s.t, body: event + data}.has("gap{", "was restored", to)
+		s.expect("ready")
+	}
+	return s
+}
+
 // The catalog of a copied directory shows no restore.
 func TestResumeInCopyOfDirectory(t *testing.T) {
 	t.Parallel()
@@ -224,9 +233,7 @@ func TestResumeInCopyOfDirectory(t *testing.T) {
 	u = visit(t, StartNode(t, copied))
 	u.publish("orders.us", "1")
 	u.publish("orders.eu", "2", "3", "4")
-	s = u.open("orders.eu", "Last-Event-ID", s.id)
-	s.expect("gap", "was restored", `"next_offset":2`)
-	s.expect("ready")
+	s = u.open("orders.eu", "Last-Event-ID", s.id).rewound(`"next_offset":2`)
 	s.values("2", "3", "4")
 	u.follow("orders.eu", "Last-Event-ID", early).values("2", "3", "4")
 }
@@ -234,15 +241,58 @@ func TestResumeInCopyOfDirectory(t *testing.T) {
 // A stream of another cluster, such as that of a mirror, can have the id of the reader's stream.
 func TestResumeAtOtherCluster(t *testing.T) {
 	t.Parallel()
-	start := func(stream string) *user {
+	start := func(streams ...string) *user {
 		n := StartNode(t, t.TempDir())
-		CreateOn(t, n, cluster.StreamSpec{Name: stream})
 		u := visit(t, n)
-		u.publish(stream, "0")
+		for _, stream := range streams {
+			CreateOn(t, n, cluster.StreamSpec{Name: stream})
+			u.publish(stream, stream)
+		}
 		return u
 	}
-	other := start("shop.refunds")
+	other := start("shop.refunds", "shop.orders")
 	id := start("shop.orders").follow("shop.>").id
-	other.publish("shop.refunds", "1")
-	other.follow("shop.>", "Last-Event-ID", id).values("0", "1")
+	other.publish("shop.orders", "new")
+	other.follow("shop.>", "Last-Event-ID", id).values("shop.refunds", "new")
+}
+
+// A partition that is down stops no other. Its position is checked when it is back, however often the client resumes.
+func TestResumeWhilePartitionIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Partitions: 3, Replicas: 1})
+	down := slices.Index(nodes, LeaderOf(t, nodes, st))
+	other := nodes[(down+1)%3]
+	u := visit(t, other)
+	c, err := client.Connect(t.Context(), other.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	put := func(partition uint32, values ...string) {
+		for _, v := range values {
+			m := client.Message{Subject: "orders", Value: []byte(v), Placement: client.ToPartition(partition)}
+			if _, err := c.Publish(Short(t), m); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	empty, then := u.follow("orders").id, time.Now().UnixMilli()
+	Eventually(t, "the id is older than the records", func() bool { return time.Now().UnixMilli() > then })
+	put(0, "a", "b")
+	put(1, "c")
+	StopNode(t, nodes[down])
+	var readers []*source
+	for _, offset := range []string{"1", "2", "3"} { // it had so many records that partition 0 has lost
+		s := u.follow("orders", "Last-Event-ID", strings.Replace(empty, ":0,", ":"+offset+",", 1))
+		s.values("c")
+		readers = append(readers, s, u.follow("orders", "Last-Event-ID", s.id))
+	}
+	StartNode(t, nodes[down].Disk.Data.Dir, InCluster(other))
+	for _, s := range readers {
+		s.expect("gap", "was restored", "at offset 0")
+		s.values("a", "b")
+	}
+	put(0, "d")
+	u.follow("orders", "Last-Event-ID", readers[0].id).values("d")
 }

@@ -31,6 +31,8 @@ type feed struct {
 	meter *quota.Meter
 	valid map[uint64]*timestamppb.Timestamp // of the reported positions, by stream; only the reader uses it
 
+	checks checks
+
 	mu             sync.Mutex // guards the fields below
 	out            []*logv1.ConsumeStreamResponse
 	reported       *logv1.ConsumeStreamResponse // the last one with positions

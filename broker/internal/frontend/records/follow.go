@@ -3,6 +3,7 @@ package records
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // window is how many bytes the nodes may send ahead to the client of one ConsumeStream, at first.
@@ -117,9 +119,10 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 // serve sends what the feed has, and serves the later requests.
 func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
 	may := s.node.Rights(calls.Caller(ctx))
+	filters := append([]string{r.First.Filter}, r.First.MoreFilters...)
 	checked := func(out *logv1.ConsumeStreamResponse) error {
 		if len(out.Records) > 0 { // they may have waited for credit or a quota since before a change of the ACLs
-			if err := may(auth.Read, "", r.First.Filter); err != nil {
+			if err := may(auth.Read, "", filters...); err != nil {
 				return err
 			}
 		}
@@ -163,6 +166,9 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
 		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer or a queue continues: leave it out")
 	}
+	if n := len(r.MoreFilters); n >= wire.MaxStreamSubjects || n > 0 && r.Queue == "" && r.Consumer == "" {
+		return nil, calls.BadField("more_filters", fmt.Sprintf("only a consumer or a queue can have several filters, and at most %d", wire.MaxStreamSubjects))
+	}
 	if r.Queue != "" {
 		return openQueue(ctx, c, r, f, transit)
 	}
@@ -174,7 +180,8 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		if err != nil {
 			return nil, err
 		}
-		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, start, client.ManualCommit(), client.Window(window).(client.ConsumerOption))
+		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, client.MoreFilters(r.MoreFilters...), start, client.ManualCommit(),
+			client.Window(window).(client.ConsumerOption))
 		if err != nil {
 			return nil, openError(err)
 		}
@@ -194,7 +201,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		if interval > 0 {
 			saved = tellDeleted(s.node.State(), saved, f)
 		}
-		positions, err := s.checkPositions(ctx, c, r.Filter, saved, f)
+		positions, err := s.resume(ctx, c, r.Filter, saved, f, spawn)
 		if err != nil {
 			return nil, err
 		}
@@ -221,7 +228,8 @@ func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string
 			return nil, context.Cause(ctx)
 		}
 		defer f.ahead.streams.look()
-		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(f.ahead.streams.rewound(sub.Positions(), unsent)))
+		positions := f.checks.apply(f.ahead.streams.rewound(sub.Positions(), unsent), f)
+		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(positions))
 	}
 	return out, nil
 }
@@ -241,7 +249,7 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 			for range s.from.All(ctx) { // drops what is prefetched
 			}
 		}
-		if err == errTurnOver {
+		if errors.Is(err, errTurnOver) {
 			if s, err = s.again(unsent); err == nil {
 				continue
 			}
@@ -253,8 +261,14 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 
 // pass puts records into the feed. If the feed does not take one, pass returns its position.
 func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, last error) {
-	for rec, err := range s.all(ctx) {
+	watched, cancel := f.checks.watch(ctx)
+	defer cancel(nil)
+	for rec, err := range s.all(watched) {
 		if last = err; err != nil {
+			if at, ok := f.checks.beyondEnd(err); ok {
+				f.checks.await(ctx, at)
+				return unsent, errTurnOver
+			}
 			if p := problemOf(err); p != nil {
 				f.ahead.streams.told(p)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
@@ -265,7 +279,10 @@ func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, la
 		if s.committer != nil {
 			out.Delivery = s.committer.read(rec)
 		}
-		if last = f.put(ctx, out); last != nil {
+		if last = errTurnOver; f.checks.await(ctx, place{rec.StreamID(), rec.Partition}) {
+			last = f.put(ctx, out)
+		}
+		if last != nil {
 			return client.Position{Stream: rec.Stream, StreamID: rec.StreamID(), Partition: rec.Partition, Offset: rec.Offset}, last
 		}
 	}
@@ -286,7 +303,7 @@ func (s *inOrder) leave(bool) { _ = s.from.Close() } // the client learns of eac
 
 // onlyFirst refuses a later request that says what to read.
 func onlyFirst(r *logv1.ConsumeStreamRequest) error {
-	if r.Filter != "" || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil || r.PositionsInterval != nil {
+	if r.Filter != "" || len(r.MoreFilters) > 0 || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil || r.PositionsInterval != nil {
 		return calls.BadField("filter", "only the first request says what to read: begin another call")
 	}
 	return nil

@@ -6,6 +6,8 @@ import (
 	"iter"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -39,8 +41,13 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 			for due := true; due; due = untilDue(ctx, yield) {
 				out := new(logv1.ConsumeStreamResponse)
 				for _, p := range sub.Positions() {
+					at := place{p.StreamID, p.Partition}
+					if k := f.checks.of(at); k != nil {
+						out.Positions = append(out.Positions, proto.CloneOf(k.saved))
+						continue
+					}
 					// The subscription has passed records that do not match, and their times are unknown.
-					if at := (place{p.StreamID, p.Partition}); next[at] != p.Offset || f.valid[p.StreamID] == nil {
+					if next[at] != p.Offset || f.valid[p.StreamID] == nil {
 						next[at], f.valid[p.StreamID] = p.Offset, s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
 					}
 					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,

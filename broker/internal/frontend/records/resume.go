@@ -1,0 +1,175 @@
+package records
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// How long the check of one partition may hold up the others.
+const (
+	checkWait     = time.Second      // at the start, when it may be down
+	lateCheckWait = 10 * time.Second // after it has answered the subscription
+)
+
+// checks are the saved positions of a reader that firstUnread has not confirmed. Such a position does not move, and the
+// reader gets no records of its partition. If a check moves one back, the reader subscribes again.
+type checks struct {
+	mu        sync.Mutex
+	open      map[place]*check
+	interrupt context.CancelCauseFunc // ends the current subscription; nil before the first
+}
+
+type check struct {
+	saved *logv1.Position
+	first uint64 // below saved.Offset once the check has found unread records; guarded by checks.mu
+	done  chan struct{}
+}
+
+// resume returns where a reader continues, and starts the checks of its positions.
+func (s *Service) resume(ctx context.Context, c *client.Client, filter string, saved []*logv1.Position, f *feed, spawn func(func())) ([]client.Position, error) {
+	out, state := make([]client.Position, 0, len(saved)), s.node.State()
+	for _, p := range saved {
+		p = proto.CloneOf(p)
+		switch st, named := state.Streams[p.StreamId], state.Stream(p.Stream); {
+		case p.StreamId == 0:
+			found, err := c.Stream(ctx, p.Stream)
+			if err != nil {
+				return nil, calls.InField("positions", wireError(err))
+			}
+			p.StreamId = found.ID
+		case p.ValidTime == nil, p.Stream == "", st != nil && st.Name == p.Stream:
+		case named != nil && (st != nil || p.StreamId >= state.NextStream): // a mirror's cluster has other stream ids
+			p.StreamId = named.ID
+		case st != nil:
+			continue
+		}
+		out = append(out, client.Position{Stream: p.Stream, StreamID: p.StreamId, Partition: p.Partition, Offset: p.Offset})
+		switch st := state.Streams[p.StreamId]; {
+		case p.ValidTime == nil, p.Offset == 0, st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
+		case st.FromBackup() && st.Created > p.ValidTime.AsTime().UnixMilli():
+			return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+				Message: "stream " + st.Name + " is being restored from a backup: try again"}
+		case st.Mirror == nil: // a mirror has only the records of its source
+			p.Stream = st.Name
+			if k := f.checks.add(p); k != nil {
+				spawn(func() {
+					if first := firstUnread(ctx, c, filter, p); ctx.Err() == nil {
+						f.checks.end(k, first)
+					}
+				})
+			}
+		}
+	}
+	waiting, cancel := context.WithTimeout(ctx, checkWait)
+	defer cancel()
+	for _, p := range out {
+		f.checks.await(waiting, place{p.StreamID, p.Partition})
+	}
+	return f.checks.apply(out, f), nil
+}
+
+// add returns nil if the partition already has a check.
+func (c *checks) add(p *logv1.Position) *check {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := place{p.StreamId, p.Partition}
+	if c.open == nil {
+		c.open = make(map[place]*check)
+	} else if c.open[at] != nil {
+		return nil
+	}
+	c.open[at] = &check{saved: p, first: p.Offset, done: make(chan struct{})}
+	return c.open[at]
+}
+
+func (c *checks) end(k *check, first uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if k.first = first; first == k.saved.Offset {
+		delete(c.open, place{k.saved.StreamId, k.saved.Partition})
+	} else if c.interrupt != nil {
+		c.interrupt(errTurnOver)
+	}
+	close(k.done)
+}
+
+// of returns the check of a partition, or nil if its position is confirmed.
+func (c *checks) of(at place) *check {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.open[at]
+}
+
+// await waits for the check of a partition, and reports whether its position is confirmed.
+func (c *checks) await(ctx context.Context, at place) bool {
+	k := c.of(at)
+	if k == nil {
+		return true
+	}
+	select {
+	case <-k.done:
+	case <-ctx.Done():
+	case <-time.After(lateCheckWait):
+	}
+	return c.of(at) == nil
+}
+
+// beyondEnd reports whether err says that an unconfirmed position is beyond the end of its partition. Only its text
+// names the partition.
+func (c *checks) beyondEnd(err error) (at place, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange {
+		for at, k := range c.open {
+			if e.Value < k.saved.Offset && strings.Contains(e.Message, fmt.Sprintf("%q partition %d:", k.saved.Stream, at.partition)) {
+				return at, true
+			}
+		}
+	}
+	return at, false
+}
+
+// watch returns a context that ends with errTurnOver when a position has to move back.
+func (c *checks) watch(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ctx, c.interrupt = context.WithCancelCause(ctx)
+	for _, k := range c.open {
+		if k.first < k.saved.Offset {
+			c.interrupt(errTurnOver)
+		}
+	}
+	return ctx, c.interrupt
+}
+
+// apply moves positions back as the checks have found, and adds a problem to f for each.
+func (c *checks) apply(positions []client.Position, f *feed) []client.Position {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, p := range positions {
+		if k := c.open[place{p.StreamID, p.Partition}]; k != nil {
+			positions[i] = client.Position{Stream: p.Stream, StreamID: p.StreamID, Partition: p.Partition, Offset: k.first}
+		}
+	}
+	for at, k := range c.open {
+		if k.first < k.saved.Offset {
+			delete(c.open, at)
+			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeOffsetRange, Value: k.first, Message: fmt.Sprintf(
+				"stream %s was restored from a copy that ends before offset %d of partition %d: reading continues with the new records, at offset %d",
+				k.saved.Stream, k.saved.Offset, at.partition, k.first)})})
+		}
+	}
+	return positions
+}
