@@ -201,6 +201,7 @@ kubectl scale statefulset tidewire --replicas=3
 within 120 kubectl exec tidewire-0 -- tidewire cluster status --wait 1s
 [ "$(cluster_of tidewire-0)" = "$began" ] || fail "there is a second cluster"
 [ "$(incarnation tidewire-1 tidewire-0)" -ge 2 ] || fail "tidewire-0 still seems to have its old disk"
+within 60 tidewire stream ls --server tidewire.default.svc # the service has a pod only after its next readiness probe
 tidewire sub load --server tidewire.default.svc --from first --count "$(cat published)" | cmp - got || fail "records are lost with the disk"
 
 say "a second release in the same namespace, and certificates"
