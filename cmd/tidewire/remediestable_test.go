@@ -56,7 +56,7 @@ var remedies = []remedy{
 
 	{kind: "quota-reached", form: "quota set --publish-bytes", secure: true, atOnce: true, slow: true, plant: func(p *patient) {
 		p.do("stream create orders", "quota set shop --publish-bytes 1000")
-		p.as(p.ok("token", "create", "shop")).pubs("orders.new", strings.Repeat(strings.Repeat("x", 1000)+" ", 4))
+		p.as(p.ok("token", "create", "shop")).pubs("orders.new", strings.Repeat("x", 10_000)+" x") // also above the rate on a slow machine
 	}},
 	{kind: "quota-reached", form: "quota set --read-bytes", secure: true, atOnce: true, slow: true, plant: func(p *patient) {
 		p.do("stream create orders", "quota set shop --read-bytes 1000", "acl allow shop read orders.**")
