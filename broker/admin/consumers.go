@@ -81,6 +81,7 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		c.Speed += st.Speed
 		c.Lost += st.Lost
 		c.Full = c.Full || st.Full
+		c.Kafka = c.Kafka || st.Kafka
 		if i == 0 || st.Stream.Name != states[i-1].Stream.Name { // the states are ordered by stream
 			c.Streams = append(c.Streams, st.Stream.Name)
 		}

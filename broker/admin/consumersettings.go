@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -246,7 +247,12 @@ func (s *Server) complete(ctx context.Context, found []ConsumerState) (_ []Consu
 		}
 		if rest = rest[n:]; n < len(first.Stream.Partitions) {
 			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
-			if err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, scope.ToComplete); err != nil {
+			err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, scope.ToComplete)
+			if errors.Is(err, &wire.Error{Code: wire.CodeUnsupported}) && len(merge(found, nil, false).Members) > 0 {
+				err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
+					"the members have not joined all partitions of stream %q yet: repeat the call", first.Stream.Name)}
+			}
+			if err != nil {
 				return nil, err
 			}
 			added = true

@@ -110,7 +110,9 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 		return "it has the name of a NATS consumer, STREAM.NAME"
 	case !slices.ContainsFunc(c.Filters, exported.overlaps):
 		return "no exported stream captures its filter"
-	case len(c.Filters) > 1 && exported.mayBeKafka(c):
+	case c.Kafka:
+		return "it is a Kafka group"
+	case len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
 		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"

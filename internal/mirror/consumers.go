@@ -56,6 +56,10 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			return err
 		}
 	}
+	if isNew && c.Native != nil && len(c.Positions) < len(m.partitions) {
+		m.note("partial "+c.Name, "consumer %s has an offset in only %d of %d partitions at the source; in the others, its copy begins with the first record",
+			c.Name, len(c.Positions), len(m.partitions))
+	}
 	for number, position := range c.Positions {
 		at, exists := has.Positions[number]
 		if !exists && stale != nil {

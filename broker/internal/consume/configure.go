@@ -151,7 +151,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.Consu
 	case c == nil && needsStart:
 		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
 			"consumer %q has no offset in %s/%d, because no member has joined that partition yet: "+
-				"start a member or call CreateConsumer, which choose where it begins, and try again", q.Consumer, st.Name, a.part.Number)}
+				"start its application, or call CreateConsumer with the start that it should have, and try again", q.Consumer, st.Name, a.part.Number)}
 	}
 	if err == nil && p.changes != "" { // a new filter may match the subject that the queue keeps
 		err = checkLetterLoop(&p.config)

@@ -65,7 +65,9 @@ type Consumer struct {
 	// The longest delay among them. Absent if there are none.
 	LongestDelay *durationpb.Duration `protobuf:"bytes,19,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
 	// The end of its pause, if it is paused in any partition. A time in the year 9999: until it is resumed.
-	PausedUntil   *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
+	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
+	// Kafka clients have committed its offsets, and it has no other members.
+	Kafka         bool `protobuf:"varint,21,opt,name=kafka,proto3" json:"kafka,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,6 +240,13 @@ func (x *Consumer) GetPausedUntil() *timestamppb.Timestamp {
 		return x.PausedUntil
 	}
 	return nil
+}
+
+func (x *Consumer) GetKafka() bool {
+	if x != nil {
+		return x.Kafka
+	}
+	return false
 }
 
 // QueueSettings are the settings that a client gave a queue.
@@ -1997,7 +2006,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaf\x06\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc5\x06\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -2021,7 +2030,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\adelayed\x18\x11 \x01(\x04R\adelayed\x125\n" +
 	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12>\n" +
 	"\rlongest_delay\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\x12=\n" +
-	"\fpaused_until\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\"\xc2\x01\n" +
+	"\fpaused_until\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\x12\x14\n" +
+	"\x05kafka\x18\x15 \x01(\bR\x05kafka\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"io"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -91,7 +92,8 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applypla
 // putConsumer creates or changes a consumer. It joins the consumer with its settings, and leaves without finishing a record.
 func putConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
 	c, start := s.Consumer, client.FromFirst()
-	if c.FromNext && s.Action == applyplan.Create {
+	// A consumer reads all records of a stream that is newer than itself.
+	if c.FromNext && !slices.ContainsFunc(s.Differences, func(d applyplan.Difference) bool { return d.Key == "streams" }) {
 		start = client.FromNext()
 	}
 	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
