@@ -205,7 +205,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		if err != nil {
 			return nil, err
 		}
-		options = append(options, client.FromPositions(positions))
+		options = append(options, client.FromPositions(withSuccessors(s.node.State(), r.Positions, positions)))
 	}
 	return s.subscribe(ctx, c, r.Filter, interval, f, options...)
 }

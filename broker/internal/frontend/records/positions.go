@@ -66,7 +66,7 @@ func tellDeleted(state *cluster.State, positions []*logv1.Position, f *feed) (ke
 	for _, p := range positions {
 		st := state.Streams[p.StreamId]
 		purged := st == nil && p.StreamId > 0 && p.StreamId < state.NextStream // this node may not know a newer stream yet
-		if (purged || st != nil && st.Deleted != 0) && !told[p.StreamId] {
+		if (purged || st != nil && st.Deleted != 0 && (p.Stream == "" || p.Stream == st.Name)) && !told[p.StreamId] {
 			told[p.StreamId] = true
 			f.deleted(p.Stream)
 		}

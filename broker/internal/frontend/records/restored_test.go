@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -56,5 +57,31 @@ func TestResumeAfterRestore(t *testing.T) {
 	s = ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Positions: at})
 	if got := Next(t, s, 1)[0]; string(got.Value) != "2" {
 		t.Errorf("without valid_time, reading continues with %v", got)
+	}
+}
+
+// In a mirror's cluster, the id of the source can be that of a deleted or purged stream.
+func TestResumeWithIDOfDeletedStream(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	c, other := LogClient(t, n), CreateOn(t, n, cluster.StreamSpec{Name: "other"})
+	CreateOn(t, n, cluster.StreamSpec{Name: "a"})
+	ProduceTo(t, c, "a", "0")
+	r := &logv1.ConsumeStreamRequest{Filter: "a", Start: &logv1.Start{From: &logv1.Start_Next{Next: true}},
+		Positions:         []*logv1.Position{{Stream: "a", StreamId: other.ID, ValidTime: timestamppb.Now()}},
+		PositionsInterval: durationpb.New(time.Second)}
+	if _, err := n.Catalog.DeleteStream(t.Context(), "other"); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ConsumeStream(t, c, r).Recv(); err != nil || got.Problem != nil {
+		t.Errorf("the first response is %v, %v", got, err)
+	}
+	if _, err := n.Catalog.PurgeStream(t.Context(), other.ID, cluster.WithForce()); err != nil {
+		t.Fatal(err)
+	}
+	r.PositionsInterval = nil
+	s := ConsumeStream(t, c, r)
+	ProduceTo(t, c, "a", "1")
+	if got := Next(t, s, 1)[0]; string(got.Value) != "0" {
+		t.Errorf("reading continues with %v", got)
 	}
 }

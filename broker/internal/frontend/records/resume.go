@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -78,6 +79,22 @@ func (s *Service) resume(ctx context.Context, c *client.Client, filter string, s
 		f.checks.await(waiting, place{p.StreamID, p.Partition})
 	}
 	return f.checks.apply(out, f), nil
+}
+
+// withSuccessors adds offset 0 for each saved position whose stream is purged, if another stream has its name and no
+// position. That stream may be a mirror, so the start of the request must not skip its records.
+func withSuccessors(state *cluster.State, saved []*logv1.Position, positions []client.Position) []client.Position {
+	has := make(map[uint64]bool)
+	for _, p := range positions {
+		has[p.StreamID] = true
+	}
+	for _, p := range saved {
+		st := state.Stream(p.Stream)
+		if p.ValidTime != nil && state.Streams[p.StreamId] == nil && st != nil && !has[st.ID] && int(p.Partition) < len(st.Partitions) {
+			positions = append(positions, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Partition})
+		}
+	}
+	return positions
 }
 
 // add returns nil if the partition already has a check.
