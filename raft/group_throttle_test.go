@@ -48,19 +48,19 @@ func TestLearnersAreSlowedDown(t *testing.T) {
 	th := NewThrottle(1)
 	g := c.start("1.1", func(cfg *GroupConfig) { cfg.Learners = th })
 	wait(t, g.Leading(), "leadership")
-	propose := func(count int) {
+	propose := func(count, bytes int) {
 		t.Helper()
 		for range count {
-			_, err := g.Propose(t.Context(), make([]byte, 1000)).Wait()
+			_, err := g.Propose(t.Context(), make([]byte, bytes)).Wait()
 			must(t, err)
 		}
 	}
-	propose(100)
+	propose(100, 1000)
 	must(t, th.Wait(t.Context(), 1<<30)) // from now on there is nothing left for new replicas
 	must(t, ignore(g.Reconcile(t.Context(), []ServerID{"1.1"}, []ServerID{"2.1"})))
 	eventually(t, "the group knows the learner", func() bool { return g.isLearner("2.1") })
 	two := c.start("2.1")
-	propose(100)
+	propose(100, 10) // so many bytes may pass the throttle, which is less than the first request
 	if applied := two.Applied(); applied != 0 {
 		t.Errorf("the new replica has got %d entries", applied)
 	}
