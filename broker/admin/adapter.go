@@ -73,6 +73,10 @@ func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consum
 	return errNoDeclare
 }
 
+func (*adapter) KafkaStreams(context.Context) (map[string][]uint64, []SilentPartition) {
+	return nil, nil
+}
+
 func (a *adapter) Eraser() (Erasures, error) {
 	return part[Erasures](a.cfg.Erasures, lacks("NO_ERASURES", "this node cannot erase records"))
 }

@@ -78,6 +78,8 @@ type fullNode interface {
 	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error
 	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
 	DeclaresConsumers() error
+	// KafkaStreams returns the ids of the streams in which only Kafka clients use a consumer, by its name.
+	KafkaStreams(context.Context) (map[string][]uint64, []SilentPartition)
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
 	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
 }

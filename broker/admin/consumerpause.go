@@ -2,12 +2,12 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -26,9 +26,8 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(found, func(c ConsumerState) bool { return c.Readers || c.Kafka }) {
-		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("%q is a Kafka group, and the node cannot pause it, "+
-			"because Kafka fetches name no group: pause or stop its clients", r.Consumer)}
+	if slices.ContainsFunc(found, func(c ConsumerState) bool { return c.Readers }) {
+		return nil, external.CannotPause(r.Consumer)
 	}
 	change := ConsumerChange{Name: r.Consumer, PauseUntil: &until, Check: true}
 	if _, err := changeAll(ctx, all, change, found); err != nil {

@@ -81,7 +81,6 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		c.Speed += st.Speed
 		c.Lost += st.Lost
 		c.Full = c.Full || st.Full
-		c.Kafka = c.Kafka || st.Kafka
 		if i == 0 || st.Stream.Name != states[i-1].Stream.Name { // the states are ordered by stream
 			c.Streams = append(c.Streams, st.Stream.Name)
 		}
@@ -189,6 +188,13 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	}
 	unconfirmed := s.node.Confirm(ctx)
 	found, silent := all.Consumers(ctx, "")
+	var kafka map[string][]uint64
+	if r.Separate {
+		var unknown []SilentPartition
+		if kafka, unknown = s.node.KafkaStreams(ctx); len(silent) == 0 {
+			silent = unknown
+		}
+	}
 	sees := s.sees(ctx)
 	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
 		return c.Name <= string(after) || r.Stream != "" && c.Stream.Name != r.Stream || !sees(c.Stream)
@@ -223,7 +229,9 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 			groups = separate(groups[0])
 		}
 		for _, g := range groups {
-			out.Consumers = append(out.Consumers, merge(g, silent, false))
+			one := merge(g, silent, false)
+			one.Kafka = slices.ContainsFunc(g, func(c ConsumerState) bool { return slices.Contains(kafka[c.Name], c.Stream.ID) })
+			out.Consumers = append(out.Consumers, one)
 		}
 	}
 	return out, nil

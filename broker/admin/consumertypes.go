@@ -63,6 +63,7 @@ type ConsumerState struct {
 	SinceLost    *time.Duration    `json:",omitempty"`
 	LostAtLeast  uint64            `json:",omitempty"`
 	Rejoining    bool              `json:",omitempty"`
+	PausedUntil  int64             `json:",omitempty"` // Unix ms
 	Halted       string            `json:",omitempty"`
 	Delayed      uint64            `json:",omitempty"`
 	NextDue      int64             `json:",omitempty"` // Unix ms
@@ -72,14 +73,6 @@ type ConsumerState struct {
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 
 	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see unwatched
-
-	ConsumerUse
-}
-
-// ConsumerUse says how a consumer is used at present. Older nodes do not send it.
-type ConsumerUse struct {
-	PausedUntil int64 `json:",omitempty"` // Unix ms
-	Kafka       bool  `json:",omitempty"` // only Kafka clients use it
 }
 
 // Scope returns what the consumer reads and writes.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -50,6 +51,7 @@ type State struct {
 
 	Committed bool `json:",omitempty"` // see consumers.Consumer
 	Unwatched bool `json:",omitempty"` // see idle.go
+	Kafka     bool `json:",omitempty"` // only Kafka clients use it
 
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
@@ -190,12 +192,12 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	defer a.mu.Unlock()
 	for _, c := range choose() {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
-			Start: start, High: high}}
+			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}}
 		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)
 		}
-		s.PausedUntil, s.Kafka = pausedUntil(p.Stream(), c), a.ofKafkaLocked(c)
+		s.Kafka = a.ofKafkaLocked(c)
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
@@ -371,6 +373,9 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 		}
 	}
 	states, _, _, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
+	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(states, func(s State) bool { return s.Kafka }) {
+		return nil, external.CannotPause(change.Name)
+	}
 	changed := make([]admin.ConsumerState, len(states))
 	for i := range states {
 		changed[i] = states[i].ConsumerState

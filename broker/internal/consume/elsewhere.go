@@ -120,7 +120,7 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
 			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
-				ConsumerUse: admin.ConsumerUse{PausedUntil: pausedUntil(st, c)}, MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
+				PausedUntil: pausedUntil(st, c), MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
 		}
 		a.mu.Unlock()
 	}

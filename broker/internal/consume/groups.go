@@ -39,8 +39,7 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		for _, c := range a.namedLocked(name) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
 				done[k] = true
-				all = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config,
-					ConsumerUse: admin.ConsumerUse{Kafka: k.kafka}}})
+				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config}})
 			}
 		}
 		a.mu.Unlock()

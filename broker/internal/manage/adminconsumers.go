@@ -44,3 +44,14 @@ func (*adminNode) DeclaresConsumers() error { return nil }
 func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error {
 	return a.manager.engine.As(*calls.Caller(ctx)).DeclareConsumer(ctx, streams, q, intent)
 }
+
+func (a *adminNode) KafkaStreams(ctx context.Context) (map[string][]uint64, []admin.SilentPartition) {
+	found, silent := a.manager.consumers.Groups(ctx, "")
+	streams := make(map[string][]uint64)
+	for i := range found {
+		if c := &found[i]; c.Kafka {
+			streams[c.Name] = append(streams[c.Name], c.StreamID)
+		}
+	}
+	return streams, silent
+}

@@ -66,7 +66,7 @@ type Consumer struct {
 	LongestDelay *durationpb.Duration `protobuf:"bytes,19,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
 	// The end of its pause, if it is paused in any partition. A time in the year 9999: until it is resumed.
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
-	// Kafka clients have committed its offsets, and it has no other members.
+	// Kafka clients have committed its offsets, and it has no other members. Only ListConsumers with separate sets this.
 	Kafka         bool `protobuf:"varint,21,opt,name=kafka,proto3" json:"kafka,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
