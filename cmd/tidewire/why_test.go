@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
@@ -200,4 +204,31 @@ func TestWhyNames(t *testing.T) {
 		words := append(strings.Fields("__complete why "+args), "")
 		waitFor(t, "the completion of why "+args, func() bool { return strings.HasSuffix(c.ok(words...), want) }) // it gives up on a busy machine
 	}
+}
+
+// placeholder matches a value that the user chooses.
+var placeholder = regexp.MustCompile(`\b(N|NAME|SIZE|DURATION|WHERE|FILTER|SUBJECT)\b`)
+
+// parseOffer returns the arguments of a command that a finding offers, with --yes if it takes that, and its form: the
+// command and the names of its flags.
+func parseOffer(t *testing.T, line, value string) (args []string, form string) {
+	t.Helper()
+	args = strings.Fields(strings.ReplaceAll(placeholder.ReplaceAllStringFunc(line, func(name string) string {
+		return cmp.Or(value, map[string]string{"N": "5", "SIZE": "1GiB"}[name], "1h")
+	}), "'", ""))[1:]
+	c, rest, err := rootCommand(&cli.App{Getenv: func(string) string { return "" }}).Find(args)
+	if err == nil {
+		err = cmp.Or(c.ParseFlags(rest), c.ValidateArgs(c.Flags().Args()))
+	}
+	if err != nil || c.HasSubCommands() && c.Name() != "explain" {
+		t.Fatalf("%s is no command: %v", line, err)
+	}
+	if form = strings.TrimPrefix(c.CommandPath(), "tidewire "); form == "autopilot" {
+		form = strings.Join(args, " ")
+	}
+	c.Flags().Visit(func(f *pflag.Flag) { form += " --" + f.Name })
+	if c.Flags().Lookup("yes") != nil {
+		args = append(args, "--yes")
+	}
+	return args, form
 }
