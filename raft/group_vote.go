@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,12 @@ type votes struct {
 	storing  atomic.Pointer[time.Time] // when the write in progress began
 	term     atomic.Uint64             // of the last vote that was granted
 	until    atomic.Int64              // winnerWithin after that vote, in nanoseconds after Group.began
+}
+
+// storesSlowly reports whether a write of the term or the vote is in progress, and may still end within an election.
+func (v *votes) storesSlowly() bool {
+	began := v.storing.Load()
+	return began != nil && time.Since(*began) < maxElection
 }
 
 // Electing reports whether this replica is about to vote, or has just done so and has not heard from a leader since. A leader
@@ -64,6 +71,11 @@ func (t *transport) deliverVote(request any) (any, error) {
 	defer g.votes.deciding.Add(-1)
 	response, err := t.deliver(request)
 	rival := request.(*hraft.RequestVoteRequest)
+	// The replica with the higher rank ends a split vote, so it must not drop the request while it stores its own term
+	// and vote. The election timeout grows only after such a write.
+	for errors.Is(err, ErrDiskStalled) && g.votes.storesSlowly() && g.outranks(rival) {
+		response, err = t.deliver(request)
+	}
 	switch r, ok := response.(*hraft.RequestVoteResponse); {
 	case ok && r.Granted:
 		g.votes.term.Store(rival.Term)
