@@ -100,9 +100,7 @@ func (g *Group) Deliver(request any) (any, error) {
 			return nil, err
 		}
 		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
-		if err := run.forgetSilentLeader(); err != nil {
-			return nil, err
-		}
+		deliver = run.deliverPreVote
 	case *hraft.TimeoutNowRequest:
 		if err := g.mayCampaign(); err != nil && g.cfg.Stable.Term() == 0 { // it would get a term without a leader
 			return nil, err

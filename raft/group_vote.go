@@ -86,6 +86,19 @@ func (t *transport) deliverVote(request any) (any, error) {
 	return response, err
 }
 
+// deliverPreVote gives a request for a pre-vote to raft, unless this replica is a candidate that stores its term or vote.
+// On a slow disk, a voter's timer can fire during that write. raft might then grant the pre-vote before it counts the
+// votes, and the voter would depose the replica that it has just elected.
+func (r *run) deliverPreVote(request any) (any, error) {
+	if r.raft.State() == hraft.Candidate && r.trans.group.votes.storing.Load() != nil {
+		return nil, ErrDiskStalled
+	}
+	if err := r.forgetSilentLeader(); err != nil {
+		return nil, err
+	}
+	return r.trans.deliver(request)
+}
+
 // asVoter returns the header with which raft gets the request of a candidate whose log has that end.
 //
 // raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that has

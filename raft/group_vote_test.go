@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -169,4 +170,52 @@ func TestVoteForAnUnknownServerWithALongerLog(t *testing.T) {
 	if b, _ := g.cfg.Stable.state(); b.candidate != "9.1" {
 		t.Errorf("the stored vote is for %q", b.candidate)
 	}
+}
+
+// slowBallots is a file of ballots on a disk that takes longer for a write than raft's timers wait.
+type slowBallots struct{ ballotFile }
+
+const slowWrite = 3 * watchedTimeout
+
+func (f slowBallots) write(ballots map[uint64][]byte) error {
+	<-time.After(slowWrite)
+	return f.ballotFile.write(ballots)
+}
+
+// campaignSlowly silences the leader, and has a replica with a slow disk begin an election.
+func campaignSlowly(w *watchedTrio, id ServerID) *Group {
+	files := w.replicas[id].node.stable.files
+	files.writing.Lock()
+	files.files[0] = slowBallots{files.files[0]}
+	files.writing.Unlock()
+	w.silence("1.1")
+	g := w.replicas[id].Group()
+	must(w.t, g.Campaign())
+	synctest.Wait()
+	return g
+}
+
+// The voter's timer fires while the candidate stores its term, and again while it stores its own vote.
+func TestVoterDoesNotDeposeASlowCandidate(t *testing.T) {
+	for range 10 { // raft takes the votes and the pre-vote in random order
+		watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+			term := w.replicas["3.1"].Group().Term()
+			g := campaignSlowly(w, "3.1")
+			if pass(2*slowWrite + time.Second); !g.IsLeader() || g.Term() != term+1 {
+				t.Errorf("%q leads in term %d, want 3.1 in term %d", g.Leader(), g.Term(), term+1)
+			}
+		})
+	}
+}
+
+// Only the rival's request tells the replica with the higher rank that the vote is split.
+func TestSlowCandidateAnswersARivalOfLowerRank(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		term, end := w.replicas["2.1"].Group().Term(), endOf(w.replicas["3.1"].Group().cfg.Log)
+		got, err := campaignSlowly(w, "2.1").Deliver(&hraft.RequestVoteRequest{RPCHeader: header("3.1"), Term: uint64(term) + 1,
+			LastLogTerm: uint64(end.term), LastLogIndex: uint64(end.index), LeadershipTransfer: true})
+		if err != nil || got.(*hraft.RequestVoteResponse).Granted {
+			t.Errorf("the answer is %+v, %v; want a refused vote", got, err)
+		}
+	})
 }
