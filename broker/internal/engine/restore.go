@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -14,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -195,4 +198,17 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 		}
 	}
 	return nil
+}
+
+// notesAfterCopy adds to the notes of an update that ends a restore or a mirror, as far as the stream has room.
+func notesAfterCopy(st *cluster.Stream, given cluster.Notes) cluster.Notes {
+	notes, room := make(cluster.Notes), cluster.MaxNotes-len(st.Notes)-len(given)
+	if len(st.Partitions) == 1 && room > 0 {
+		notes[streamrules.GapsNote] = "copied"
+	}
+	if st.Mirror != nil && room > len(notes) {
+		notes[streamrules.PromotedNote] = strconv.FormatInt(time.Now().UnixMilli()-1, 10)
+	}
+	maps.Copy(notes, given)
+	return notes
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -176,10 +174,8 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		if err := en.jobs.BeforeUpdate(ctx, old, &update, check); err != nil {
 			return nil, err
 		}
-		if update.Restored && old.Restoring && had == 1 && len(old.Notes)+len(update.Notes) < cluster.MaxNotes {
-			notes := cluster.Notes{streamrules.GapsNote: "copied"}
-			maps.Copy(notes, update.Notes)
-			update.Notes = notes
+		if update.Restored && old.Restoring {
+			update.Notes = notesAfterCopy(old, update.Notes)
 		}
 		if update.Replicas != nil {
 			if err := en.placer.MayShrink(ctx, old); err != nil {

@@ -977,9 +977,12 @@ type Position struct {
 	// In the first request: when the position was valid. Use the stored_time of that record, or keep the value that the node has reported.
 	// If the stream was restored from a backup since, and the position is beyond the restored records, the node sends the problem OFFSET_RANGE
 	// and continues with the first new record. Absent: the node cannot check that.
-	ValidTime     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=valid_time,json=validTime,proto3" json:"valid_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ValidTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=valid_time,json=validTime,proto3" json:"valid_time,omitempty"`
+	// When the stream was created. Keep the value that the node has reported. It tells a promoted mirror or a restored copy that the position is
+	// from the original, which may have taken other records since. Absent: the node assumes that the original has taken none.
+	StreamCreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=stream_create_time,json=streamCreateTime,proto3" json:"stream_create_time,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Position) Reset() {
@@ -1050,6 +1053,13 @@ func (x *Position) GetDelivery() uint64 {
 func (x *Position) GetValidTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.ValidTime
+	}
+	return nil
+}
+
+func (x *Position) GetStreamCreateTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StreamCreateTime
 	}
 	return nil
 }
@@ -2483,7 +2493,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"nextOffset\x12%\n" +
 	"\x0ehigh_watermark\x18\x03 \x01(\x04R\rhighWatermark\x12\x1b\n" +
 	"\tlog_start\x18\x04 \x01(\x04R\blogStart\x12\x1b\n" +
-	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\"\xcc\x01\n" +
+	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\"\x96\x02\n" +
 	"\bPosition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -2491,7 +2501,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x1a\n" +
 	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\x129\n" +
 	"\n" +
-	"valid_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tvalidTime\"\xc6\x03\n" +
+	"valid_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tvalidTime\x12H\n" +
+	"\x12stream_create_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x10streamCreateTime\"\xc6\x03\n" +
 	"\x14ConsumeStreamRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12,\n" +
 	"\x05start\x18\x02 \x01(\v2\x16.tidewire.log.v1.StartR\x05start\x127\n" +
@@ -2658,49 +2669,50 @@ var file_log_v1_log_proto_depIdxs = []int32{
 	32, // 13: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
 	8,  // 14: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
 	31, // 15: tidewire.log.v1.Position.valid_time:type_name -> google.protobuf.Timestamp
-	7,  // 16: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
-	11, // 17: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
-	13, // 18: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
-	14, // 19: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
-	32, // 20: tidewire.log.v1.ConsumeStreamRequest.positions_interval:type_name -> google.protobuf.Duration
-	32, // 21: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	32, // 22: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	32, // 23: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
-	32, // 24: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
-	8,  // 25: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
-	11, // 26: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
-	16, // 27: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
-	11, // 28: tidewire.log.v1.ConsumeStreamResponse.positions:type_name -> tidewire.log.v1.Position
-	19, // 29: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
-	20, // 30: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
-	21, // 31: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
-	31, // 32: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	22, // 33: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
-	32, // 34: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
-	22, // 35: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
-	3,  // 36: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
-	5,  // 37: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
-	9,  // 38: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
-	12, // 39: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
-	17, // 40: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
-	23, // 41: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
-	25, // 42: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
-	27, // 43: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
-	29, // 44: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
-	4,  // 45: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
-	6,  // 46: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
-	10, // 47: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
-	15, // 48: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
-	18, // 49: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
-	24, // 50: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
-	26, // 51: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
-	28, // 52: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
-	30, // 53: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
-	45, // [45:54] is the sub-list for method output_type
-	36, // [36:45] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	31, // 16: tidewire.log.v1.Position.stream_create_time:type_name -> google.protobuf.Timestamp
+	7,  // 17: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
+	11, // 18: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
+	13, // 19: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
+	14, // 20: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
+	32, // 21: tidewire.log.v1.ConsumeStreamRequest.positions_interval:type_name -> google.protobuf.Duration
+	32, // 22: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	32, // 23: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	32, // 24: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
+	32, // 25: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
+	8,  // 26: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
+	11, // 27: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
+	16, // 28: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
+	11, // 29: tidewire.log.v1.ConsumeStreamResponse.positions:type_name -> tidewire.log.v1.Position
+	19, // 30: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
+	20, // 31: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
+	21, // 32: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
+	31, // 33: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	22, // 34: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
+	32, // 35: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
+	22, // 36: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
+	3,  // 37: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
+	5,  // 38: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
+	9,  // 39: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
+	12, // 40: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
+	17, // 41: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
+	23, // 42: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
+	25, // 43: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
+	27, // 44: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
+	29, // 45: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
+	4,  // 46: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
+	6,  // 47: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
+	10, // 48: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
+	15, // 49: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
+	18, // 50: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
+	24, // 51: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
+	26, // 52: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
+	28, // 53: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
+	30, // 54: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
+	46, // [46:55] is the sub-list for method output_type
+	37, // [37:46] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_log_v1_log_proto_init() }

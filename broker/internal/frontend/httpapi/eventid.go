@@ -16,12 +16,13 @@ import (
 
 // An event id says where reading continues in every partition, so any node can resume from it:
 //
-//	1~orders:3:a,0,1z:my9x2k00~refunds:7:,4
+//	1~orders:3:a,0,1z:my9x2k00:mx01a7c0~refunds:7:,4
 //
 // 1 is the version. Each stream follows a ~, with its name, its id, and the next offset of each partition from 0 on. Numbers are in base 36. A
 // partition without an offset, like a stream that is not there, is newer than the id: reading begins with its first record.
-// The optional last field is the latest valid_time of the stream's positions, in Unix ms. A position that the node
-// could not check yet keeps its earlier time, after a dot: a.my9x1000. A dot alone repeats the last such time.
+// Two optional times follow, in Unix ms: the latest valid_time of the stream's positions, and their stream_create_time.
+// A position that the node could not check yet keeps its earlier valid_time, after a dot: a.my9x1000. A dot alone repeats
+// the last such time.
 const idVersion = "1"
 
 // mostIDBytes keeps Last-Event-ID below what proxies and package web take in a header.
@@ -41,7 +42,7 @@ func comparePositions(a, b *logv1.Position) int {
 func (ps *positions) pass(r *logv1.Record) *logv1.Position {
 	p := &logv1.Position{Stream: r.Stream, StreamId: r.StreamId, Partition: r.Partition, Offset: r.Offset + 1}
 	if i, found := slices.BinarySearchFunc(*ps, p, comparePositions); found {
-		p.ValidTime = (*ps)[i].ValidTime
+		p.ValidTime, p.StreamCreateTime = (*ps)[i].ValidTime, (*ps)[i].StreamCreateTime
 		(*ps)[i] = p
 	} else {
 		*ps = slices.Insert(*ps, i, p)
@@ -104,6 +105,9 @@ func (ps positions) appendID(dst []byte) []byte {
 		}
 		if valid > 0 {
 			dst = strconv.AppendInt(append(dst, ':'), valid, 36)
+			if created := millis(stream[0].StreamCreateTime); created > 0 {
+				dst = strconv.AppendInt(append(dst, ':'), created, 36)
+			}
 		}
 	}
 	return dst
@@ -126,13 +130,16 @@ func parseID(id string) (ps positions, err error) {
 		if number == 0 || len(ps) > 0 && number <= ps[len(ps)-1].StreamId {
 			return nil, errBadID
 		}
-		var valid *timestamppb.Timestamp
+		var valid, created *timestamppb.Timestamp
 		if len(fields) > 3 {
 			valid = parseTime(fields[3])
 		}
+		if len(fields) > 4 {
+			created = parseTime(fields[4])
+		}
 		for partition, text := range strings.Split(fields[2], ",") {
 			text, own, unchecked := strings.Cut(text, ".")
-			p := &logv1.Position{Stream: fields[0], StreamId: number, Partition: uint32(partition), ValidTime: valid}
+			p := &logv1.Position{Stream: fields[0], StreamId: number, Partition: uint32(partition), ValidTime: valid, StreamCreateTime: created}
 			if own != "" {
 				earlier = parseTime(own)
 			}

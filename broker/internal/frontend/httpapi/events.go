@@ -55,7 +55,7 @@ func follow(x *exchange) error {
 	}
 	e := &events{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
 	for _, p := range e.at {
-		e.saved[millis(p.ValidTime)] = true
+		e.saved[millis(p.ValidTime)], e.saved[millis(x.records.ValidHere(p))] = true, true
 	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
@@ -121,6 +121,9 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 			p.ValidTime = nil
 		}
 		p.ValidTime = e.records.ValidTime(p.StreamId, p.ValidTime, record.StoredTime.AsTime())
+		if p.StreamCreateTime == nil {
+			p.StreamCreateTime = e.records.CreateTime(p.StreamId)
+		}
 		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
 			return err
 		}

@@ -184,7 +184,7 @@ func TestResumeAfterRestore(t *testing.T) {
 // An older node refuses an id with a time, so ids get one only when all nodes accept it.
 func TestEventIDFormatGate(t *testing.T) {
 	t.Parallel()
-	for format, colons := range map[int]int{cluster.FormatBackups - 1: 2, cluster.FormatBackups: 3} {
+	for format, colons := range map[int]int{cluster.FormatBackups - 1: 2, cluster.FormatBackups: 4} {
 		u := visit(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxFormat = format }))
 		s := u.follow("orders")
 		u.publish("orders", "0")
@@ -254,6 +254,55 @@ func TestResumeAtOtherCluster(t *testing.T) {
 	id := start("shop.orders").follow("shop.>").id
 	other.publish("shop.orders", "new")
 	other.follow("shop.>", "Last-Event-ID", id).values("shop.refunds", "new")
+}
+
+// The original of a stream and its copy both take records. The reader stays at the original, and moves only later.
+func TestResumeAtDivergedCopy(t *testing.T) {
+	t.Parallel()
+	for name, mirror := range map[string]*cluster.Mirror{"backup": nil, "mirror": {Source: "original"}} {
+		t.Run(name, func(t *testing.T) {
+			check := func(_ any, err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			tick := func() {
+				then := time.Now()
+				Eventually(t, "the next millisecond", func() bool { return time.Since(then) > time.Millisecond })
+			}
+			original, copied, ctx := StartNode(t, t.TempDir()), StartNode(t, t.TempDir()), t.Context()
+			there, here := visit(t, original), visit(t, copied)
+			s := there.follow("orders")
+			CreateOn(t, original, cluster.StreamSpec{Name: "orders"})
+			if mirror == nil {
+				there.publish("orders", "0")
+			}
+			tick()
+			st := CreateOn(t, copied, cluster.StreamSpec{Name: "orders", Restoring: true, Mirror: mirror})
+			if tick(); mirror != nil { // only a mirror has records that are newer than itself
+				there.publish("orders", "0")
+			}
+			c, err := client.Connect(ctx, original.Addr().String())
+			check(c, err)
+			defer c.Close()
+			got, err := c.FetchRuns(ctx, "orders", 0, 0)
+			check(got, err)
+			check(Operator(copied).Restore(ctx, admin.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)}))
+			tick()
+			check(Operator(copied).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
+
+			here.publish("orders", "1", "2", "3")
+			here.follow("orders", "Last-Event-ID", there.follow("orders").id).values("1", "2", "3")
+			there.publish("orders", "other 1", "other 2")
+			s.values("0", "other 1", "other 2")
+			for _, id := range []string{s.id, there.follow("orders").id} {
+				moved := here.open("orders", "Last-Event-ID", id).rewound(`"next_offset":1`)
+				moved.values("1", "2")
+				here.follow("orders", "Last-Event-ID", moved.id).values("3")
+			}
+		})
+	}
 }
 
 // A partition that is down stops no other. Its position is checked when it is back, however often the client resumes.

@@ -28,7 +28,7 @@ func TestEventID(t *testing.T) {
 		t.Errorf("the id is %s, and is read as %v, %v", at.appendID(nil), got, err)
 	}
 	for _, id := range []string{"", "2", "17", "1~", "1~orders:3:", "1~orders:0:1", "1~orders:3:1,", "1~orders:3:-1", "1~a:3:1~b:3:,1", "1~a\n:3:1", "1~a:3:zzzzzzzzzzzzzz",
-		"1~a:3:1:", "1~a:3:1:-1", "1~a:3:1:1:1", "1~a:3:1.,1:5", "1~a:3:1.6,1:5"} {
+		"1~a:3:1:", "1~a:3:1:-1", "1~a:3:1:1:0", "1~a:3:1:1:1:1", "1~a:3:1.,1:5", "1~a:3:1.6,1:5"} {
 		if got, err := parseID(id); err == nil {
 			t.Errorf("%q is read as %v", id, got)
 		}

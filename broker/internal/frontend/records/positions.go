@@ -51,7 +51,7 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 						next[at], f.valid[p.StreamID] = p.Offset, s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
 					}
 					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,
-						Offset: p.Offset, ValidTime: f.valid[p.StreamID]})
+						Offset: p.Offset, ValidTime: f.valid[p.StreamID], StreamCreateTime: s.CreateTime(p.StreamID)})
 				}
 				f.report(out)
 			}

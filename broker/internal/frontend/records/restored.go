@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -33,6 +34,31 @@ func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed
 		return before
 	}
 	return timestamppb.New(time.UnixMilli(ms))
+}
+
+// CreateTime returns the stream_create_time of positions in a stream, or nil if this node does not know the stream.
+func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
+	if st := s.node.State().Streams[stream]; st != nil {
+		return timestamppb.New(time.UnixMilli(st.Created))
+	}
+	return nil
+}
+
+// ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed at the original
+// of a stream while this copy took its own records. It has had none of those, however late its time is.
+func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
+	st, created := s.node.State().Stream(p.Stream), p.StreamCreateTime.AsTime().UnixMilli()
+	if st == nil || p.StreamCreateTime == nil || created == st.Created {
+		return p.ValidTime
+	}
+	diverged := streamrules.Promoted(st)
+	if diverged == 0 && st.Created > created {
+		diverged = st.Created
+	}
+	if diverged == 0 || diverged >= p.ValidTime.AsTime().UnixMilli() {
+		return p.ValidTime
+	}
+	return timestamppb.New(time.UnixMilli(diverged))
 }
 
 // firstUnread returns the offset of a position, or that of the first record before it that its reader never had. It

@@ -59,11 +59,12 @@ func (s *Service) resume(ctx context.Context, c *client.Client, filter string, s
 		out = append(out, client.Position{Stream: p.Stream, StreamID: p.StreamId, Partition: p.Partition, Offset: p.Offset})
 		switch st := state.Streams[p.StreamId]; {
 		case p.ValidTime == nil, p.Offset == 0, st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
-		case st.FromBackup() && st.Created > p.ValidTime.AsTime().UnixMilli():
+		case st.FromBackup() && st.Created >= s.ValidHere(p).AsTime().UnixMilli():
 			return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 				Message: "stream " + st.Name + " is being restored from a backup: try again"}
 		case st.Mirror == nil: // a mirror has only the records of its source
 			p.Stream = st.Name
+			p.ValidTime, p.StreamCreateTime = s.ValidHere(p), s.CreateTime(st.ID)
 			if k := f.checks.add(p); k != nil {
 				spawn(func() {
 					if first := firstUnread(ctx, c, filter, p); ctx.Err() == nil {
