@@ -24,13 +24,13 @@ import (
 //   - 11: quotas, revoked certificates; what is listed below
 //   - 12: the autopilot, new partitions that are spread over zones
 //   - 13: streams that remember ids for longer; what is listed below
-//   - 14 to 19: what is listed below
+//   - 14 to 20: what is listed below
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 19 // the newest
+	commandFormat = 20 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
@@ -74,6 +74,8 @@ const (
 	FormatKafka = 18 // settings of Kafka topics that nodes enforce, empty keys, timestamps of chunks, and Kafka groups in the catalog
 
 	FormatPauses = 19 // paused consumers
+
+	FormatStarts = 20 // the time at which a consumer starts
 )
 
 // format returns the lowest format that can express the command.

@@ -29,6 +29,7 @@
 //	 10 numbered  | ID | Number | Failure             notes a failure, with a door's number of the first delivery
 //	 11 commit    | Name string | Offset | Metadata string     makes a consumer with positions, or sets its floor; it keeps its ID
 //	 12 pause     | Name string | Until, Unix ms      sets the end of its pause; 0: none
+//	 13 since     | Name string | Since, Unix ms      sets where it starts in partitions that still lack it
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
@@ -44,5 +45,6 @@
 // If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
 // If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
 // If a consumer is Committed or has Metadata, Version is 4, and each consumer goes on with: Committed bool | Metadata string.
-// If a consumer has a pause, Version is 5, and each consumer ends with: Until.
+// If a consumer has a pause, Version is 5, and each consumer goes on with: Until.
+// If a consumer has Since, Version is 6, and each consumer ends with: Since.
 package consumers

@@ -21,6 +21,8 @@ const (
 	metadataVersion = 4
 	// pauseVersion is the version of a snapshot in which a consumer has PausedUntil.
 	pauseVersion = 5
+	// sinceVersion is the version of a snapshot in which a consumer has Since.
+	sinceVersion = 6
 
 	opConfigure = 1
 	opDone      = 2
@@ -34,6 +36,7 @@ const (
 	opNumbered  = 10
 	opCommit    = 11
 	opPause     = 12
+	opSince     = 13
 )
 
 // State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
@@ -60,6 +63,7 @@ type Consumer struct {
 	Metadata  string // what a client has stored with its last commit; a seek drops it
 
 	PausedUntil int64 // no member gets records before this time, Unix ms
+	Since       int64 // partitions that lack the consumer start it no later than at this time, Unix ms; 0: unknown
 
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
@@ -258,6 +262,12 @@ func (c *Commands) Pause(name string, until int64) {
 	c.b = binary.AppendUvarint(appendString(c.b, name), uint64(until))
 }
 
+// Since sets Since of the consumer with this name.
+func (c *Commands) Since(name string, since int64) {
+	c.begin(opSince)
+	c.b = binary.AppendUvarint(appendString(c.b, name), uint64(since))
+}
+
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
@@ -303,6 +313,11 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil && c != nil {
 				c.PausedUntil = int64(until)
 			}
+		case opSince:
+			c, since := s.byName[d.string()], d.number()
+			if d.err == nil && c != nil {
+				c.Since = int64(since)
+			}
 		case opMark:
 			c, mark := s.byID[d.number()], d.string()
 			if d.err == nil && c != nil {
@@ -328,7 +343,7 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil && c != nil {
 				s.drop(c)
 				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
-					PausedUntil: c.PausedUntil})
+					PausedUntil: c.PausedUntil, Since: c.Since})
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
@@ -524,6 +539,9 @@ func (s *State) Snapshot() []byte {
 		if v >= pauseVersion {
 			b = binary.AppendUvarint(b, uint64(c.PausedUntil))
 		}
+		if v >= sinceVersion {
+			b = binary.AppendUvarint(b, uint64(c.Since))
+		}
 	}
 	return b
 }
@@ -533,10 +551,12 @@ func (s *State) version() byte {
 	v := byte(version)
 	for _, c := range s.byID {
 		switch {
+		case c.Since != 0:
+			return sinceVersion
 		case c.PausedUntil != 0:
-			return pauseVersion
+			v = pauseVersion
 		case c.Committed || c.Metadata != "":
-			v = metadataVersion
+			v = max(v, metadataVersion)
 		case c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }):
 			v = max(v, noteVersion)
 		case c.Lost > 0:
@@ -554,8 +574,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > pauseVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, pauseVersion)
+	if v < version || v > sinceVersion {
+		d.fail("a state of version %d, this binary reads up to %d", v, sinceVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -575,6 +595,9 @@ func (s *State) Restore(data []byte) error {
 		}
 		if v >= pauseVersion {
 			c.PausedUntil = int64(d.number())
+		}
+		if v >= sinceVersion {
+			c.Since = int64(d.number())
 		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)

@@ -224,6 +224,11 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, noted.Snapshot())
+	c.Since("billing", 1000)
+	if err := noted.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, noted.Snapshot())
 	c.Seek(2, 9)
 	c.Remove(1)
 	f.Add(c.Entries()[0], s.Snapshot())
@@ -244,6 +249,17 @@ func FuzzState(f *testing.F) {
 			t.Fatalf("after commands: %v", err)
 		}
 	})
+}
+
+func TestSinceSurvivesSeekAndSnapshot(t *testing.T) {
+	var c Commands
+	c.Configure("jobs", 0, &queueConfig)
+	c.Since("jobs", 1000)
+	c.Seek(1, 9)
+	var s, restored State
+	if err := errors.Join(s.Apply(c.Entries()[0]), restored.Restore(s.Snapshot())); err != nil || restored.Consumer("jobs").Since != 1000 {
+		t.Errorf("%+v, %v", restored.Consumer("jobs"), err)
+	}
 }
 
 func TestOwnersShareEqually(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -50,16 +49,17 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
 	p, err := a.plan(q, who, nil)
-	var elsewhere []admin.ConsumerState
+	var elsewhere []State
+	var since int64
 	if err == nil && !p.exists {
-		if elsewhere, err = a.consumers.elsewhere(ctx, a.part.Stream(), q, who); err == nil {
+		if elsewhere, since, err = a.consumers.elsewhere(ctx, a.part.Stream(), q, who); err == nil {
 			p, err = a.plan(q, who, elsewhere)
 		}
 	}
 	if err != nil || p.ready() {
 		return "", err
 	}
-	at, err := a.part.Resolve(a.startOf(q, elsewhere))
+	at, since, err := a.startOf(q, elsewhere, since)
 	if err != nil {
 		return "", err
 	}
@@ -68,7 +68,10 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	}
 	err = a.Command(func(c *consumers.Commands) {
 		if c.Configure(q.Consumer, at, &p.config); len(elsewhere) > 0 {
-			a.inheritPause(c, &elsewhere[0])
+			a.inheritPause(c, &elsewhere[0].ConsumerState)
+		}
+		if !p.exists && since != 0 && len(a.part.Stream().Partitions) > 1 && a.consumers.AllRead(cluster.FormatStarts) == nil {
+			c.Since(q.Consumer, since)
 		}
 	})
 	if err != nil {
@@ -91,7 +94,7 @@ func (a *Partition) reconfigured(name string) {
 }
 
 // plan decides about a CONSUME. elsewhere is the result of Consumers.elsewhere.
-func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
+func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
 	}

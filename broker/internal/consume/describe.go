@@ -53,6 +53,10 @@ type State struct {
 	Unwatched bool `json:",omitempty"` // see idle.go
 	Kafka     bool `json:",omitempty"` // only Kafka clients use it
 
+	// These are only in the answer to Settings; see start.go.
+	Since     int64 `json:",omitempty"` // for the other partitions of the stream
+	MadeSince int64 `json:",omitempty"` // for the streams in MadeFor
+
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64

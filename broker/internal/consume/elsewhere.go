@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -22,24 +21,31 @@ import (
 // elsewhere returns the consumers in other streams that have the name of q and reach the stream here. The first one is the one that q joins: it has
 // the same filters if any has, and is that of the oldest stream.
 //
+// since is the earliest Since of that consumer in the stream here. If q needs it, elsewhere waits for all leaders of that stream, up to peer.StatusTime.
+//
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
+func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) (found []State, since int64, err error) {
 	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, _, _ := cs.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
+	found, _, _, _ = cs.askEveryone(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})
-		return len(others) == 0
+		return len(others) == 0 && !(moves(q.Start) && slices.ContainsFunc(here.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] }))
 	})
-	found = slices.DeleteFunc(found, func(c admin.ConsumerState) bool {
+	for i := range found {
+		if found[i].StreamID == here.ID {
+			since = earliest(since, found[i].Since)
+		}
+	}
+	found = slices.DeleteFunc(found, func(c State) bool {
 		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
 	})
-	slices.SortFunc(found, func(a, b admin.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
-	if i := slices.IndexFunc(found, func(c admin.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
+	slices.SortFunc(found, func(a, b State) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
+	if i := slices.IndexFunc(found, func(c State) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
 		found[0], found[i] = found[i], found[0]
-		return found, nil
+		return found, since, nil
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new, or that it is paused.
@@ -47,45 +53,11 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		cs.Catalog.State().Uses(cluster.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
-			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
+			return nil, 0, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
 		}
 	}
-	return found, nil
-}
-
-// startOf returns where a consumer begins if this partition lacks it. That is what q says only in the streams that the filters reached when the consumer
-// got them. It must read all that a later stream has.
-//
-// The partition remembers those streams, and tells the others. That is not replicated. After a new leader, the streams that still lack the consumer
-// count as later ones, which loses nothing.
-func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wire.Start {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	here := a.part.Stream().ID
-	var before []string
-	var streams []uint64
-	if c := a.state.Consumer(q.Consumer); c != nil {
-		before, streams = c.Config.Filters, a.madeFor[q.Consumer]
-	}
-	delete(a.madeFor, q.Consumer)
-	switch i := slices.IndexFunc(elsewhere, func(c admin.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
-	case i < 0 && len(elsewhere) > 0:
-		return wire.Start{From: wire.FromFirst}
-	case i >= 0 && elsewhere[i].MadeFor != nil:
-		streams = slices.Compact(slices.Sorted(slices.Values(elsewhere[i].MadeFor)))
-	default:
-		for _, st := range a.consumers.Catalog.State().Living() {
-			if st.ID != here && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(streams, st.ID) {
-				streams = append(streams, st.ID)
-			}
-		}
-	}
-	if len(streams) > 0 {
-		maps.DeleteFunc(a.madeFor, func(name string, _ []uint64) bool { return a.state.Consumer(name) == nil && a.claims[name] == nil })
-		a.madeFor[q.Consumer] = streams
-	}
-	return q.Start
+	return found, since, nil
 }
 
 // MayCapture returns an error if a stream with these subjects would make one consumer of two that only have the same name. It decides by the streams that answer.
@@ -111,16 +83,22 @@ func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subject
 // settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
 // of a door, because each of them reads only its own stream.
 func (cs *Consumers) settingsHere(name string) (all []State) {
-	done := make(map[uint64]bool)
+	index := make(map[uint64]int) // in all, by stream
 	for _, p := range cs.replicas.Partitions.All() {
 		st, a := p.Stream(), Of(p)
-		if done[st.ID] || p.Gone.Load() || !p.Raft.IsLeader() {
+		if p.Gone.Load() || !p.Raft.IsLeader() {
 			continue
 		}
 		a.mu.Lock()
-		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
-			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
-				PausedUntil: pausedUntil(st, c), MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
+		i, listed := index[st.ID]
+		switch c := a.state.Consumer(name); {
+		case c == nil || ofDoor(st, c):
+		case listed:
+			all[i].Since = earliest(all[i].Since, c.Since)
+		default:
+			index[st.ID] = len(all)
+			all = append(all, State{StreamID: st.ID, Since: c.Since, MadeSince: a.madeFor[name].since, ConsumerState: admin.ConsumerState{
+				Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c), MadeFor: append([]uint64{st.ID}, a.madeFor[name].streams...)}})
 		}
 		a.mu.Unlock()
 	}

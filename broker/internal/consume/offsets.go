@@ -67,7 +67,7 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
 func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
-	found, err := cs.elsewhere(ctx, st, q, who)
+	found, _, err := cs.elsewhere(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
 		if err = scope.Authorize(who.May, name, new(found[i].Scope()), nil); err == nil && found[i].Config.Kind != wire.KindPositions {
 			err = errTaken(name)

@@ -42,7 +42,7 @@ type Partition struct {
 	tallies  map[uint64]tally                         // by the ID of the consumer
 	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
 	claims   map[string]chan struct{}                 // by the name of the consumer; each is closed when its claim ends
-	madeFor  map[string][]uint64                      // by the name of the consumer; see startOf
+	madeFor  map[string]reach                         // by the name of the consumer; see noteReach
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
@@ -53,7 +53,7 @@ type Partition struct {
 
 // Attach returns the consumers of a partition that is being opened.
 func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
-	return &Partition{consumers: cs, part: p, madeFor: make(map[string][]uint64)}
+	return &Partition{consumers: cs, part: p, madeFor: make(map[string]reach)}
 }
 
 // Of returns the consumers of a partition.

@@ -39,7 +39,7 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *save
 	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" || !who.ByRules || who.ReadsAll {
 		return err
 	}
-	others, err := cs.elsewhere(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	others, _, err := cs.elsewhere(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
 		err = scope.Authorize(who.May, c.Name, new(others[i].Scope()), nil)
 	}

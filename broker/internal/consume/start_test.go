@@ -1,0 +1,88 @@
+//go:build sim || faults
+
+package consume_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// joinPartly joins only partition 0 of a stream, at the next record. It returns the Since that the partition stores.
+func (s *shop) joinPartly(stream string) int64 {
+	s.t.Helper()
+	st := s.stream(stream)
+	n := LeaderOf(s.t, s.nodes, st)
+	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromNext}}
+	a := consume.Of(ReplicaOn(s.t, n, st))
+	_, err := a.Configure(s.ctx, q, consume.Applicant{May: Operator(n).MayIndirectly})
+	s.is(err, nil)
+	joined := time.Now()
+	Eventually(s.t, "the next millisecond", func() bool { return time.Since(joined) > time.Millisecond })
+	return a.SinceOf("billing")
+}
+
+func (s *shop) stream(name string) *cluster.Stream {
+	for _, n := range s.nodes {
+		s.is(n.Catalog.Confirm(s.ctx), nil)
+	}
+	return s.nodes[0].Catalog.State().Stream(name)
+}
+
+// The first member has left before it reached partition 1, and the node that it did reach is gone.
+func TestLatePartitionStartsAtTheFirstJoin(t *testing.T) {
+	for name, start := range map[string]client.Start{"next": client.FromNext(), "last": client.FromLastN(1)} {
+		t.Run(name, func(t *testing.T) {
+			s := openShop(t)
+			s.put("orders.new", 1, "old")
+			s.joinPartly("orders")
+			StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
+			s.put("orders.new", 0, "a")
+			s.put("orders.new", 1, "b c")
+			c := s.join(start)
+			s.lags(c.Lag, 3)
+			s.reads(c, "a b c")
+		})
+	}
+}
+
+func TestLateStreamStartsAtTheFirstJoin(t *testing.T) {
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.put("orders.new", 1, "old")
+	s.joinPartly("refunds")
+	s.put("orders.new", 1, "a")
+	c := s.join(client.FromNext())
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
+}
+
+// A consumer reads a later stream whole. That does not hold for a partition that it joins after that stream.
+func TestLatePartitionIsNoLaterStream(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 1, "old")
+	s.joinPartly("orders")
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
+	s.put("refunds.new", 1, "a")
+	s.joinPartly("refunds")
+	s.put("orders.new", 1, "b")
+	c := s.join(client.FromNext())
+	s.lags(c.Lag, 2)
+	s.reads(c, "a b")
+}
+
+func TestSinceNeedsItsFormat(t *testing.T) {
+	for format, stored := range map[int]bool{cluster.FormatStarts - 1: false, cluster.FormatStarts: true} {
+		s := openShop(t, func(c *env.Config) { c.MaxFormat = format })
+		if since := s.joinPartly("orders"); (since != 0) != stored {
+			t.Errorf("with format %d, the partition stores %d", format, since)
+		}
+	}
+}
