@@ -21,6 +21,7 @@ type Consumer struct {
 	Committed   bool
 	Group       Group // only if Committed
 	PausedUntil int64
+	Since       int64
 	Progress
 }
 
@@ -42,7 +43,7 @@ type Progress struct {
 
 // Of copies a consumer. It leaves out which member of a consumer group has the partition.
 func Of(c *consumers.Consumer) *Consumer {
-	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Progress: Progress{
+	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since, Progress: Progress{
 		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Mark, Metadata: c.Metadata}}
 	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
@@ -100,6 +101,9 @@ func (c *Consumer) Create(out *consumers.Commands) {
 	}
 	if c.PausedUntil != 0 {
 		out.Pause(c.Name, c.PausedUntil)
+	}
+	if c.Since != 0 {
+		out.Since(c.Name, c.Since)
 	}
 }
 

@@ -94,11 +94,13 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		switch c := a.state.Consumer(name); {
 		case c == nil || ofDoor(st, c):
 		case listed:
-			all[i].Since = earliest(all[i].Since, c.Since)
+			all[i].Since = earliest(all[i].Since, cs.withinExpiry(c, c.Since))
 		default:
 			index[st.ID] = len(all)
-			all = append(all, State{StreamID: st.ID, Since: c.Since, MadeSince: a.madeFor[name].since, ConsumerState: admin.ConsumerState{
-				Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c), MadeFor: append([]uint64{st.ID}, a.madeFor[name].streams...)}})
+			made := a.madeFor[name]
+			all = append(all, State{StreamID: st.ID, Since: cs.withinExpiry(c, c.Since), MadeSince: cs.withinExpiry(c, made.since),
+				ConsumerState: admin.ConsumerState{Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c),
+					MadeFor: append([]uint64{st.ID}, made.streams...)}})
 		}
 		a.mu.Unlock()
 	}

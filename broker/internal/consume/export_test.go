@@ -40,9 +40,3 @@ var PlaceOfLetter = placeOfLetter
 
 const RedriveSuffix = redriveSuffix
 const SecondPart = secondPart
-
-func (a *Partition) SinceOf(name string) int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.state.Consumer(name).Since
-}

@@ -101,7 +101,11 @@ func (a *Partition) seek(s *State, c *admin.ConsumerChange, budget *int64) (err 
 			look(now)
 		}
 		a.mu.Unlock()
-	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { a.seekLocked(now, s.Start, s.To, look(now)) }); err != nil {
+	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+		if a.seekLocked(now, s.Start, s.To, look(now)); now.Since != 0 && c.Partition == nil { // late partitions move too
+			out.Since(s.Name, a.consumers.timeOf(c.Start))
+		}
+	}); err != nil {
 		return err
 	}
 	var moreSkipped, moreRepeated bool

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,14 +28,44 @@ func moves(start wire.Start) bool {
 // earliest returns the earlier of two times, of which 0 is unknown.
 func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
+// timeOf returns the Since of a consumer that starts now, or is moved now.
+func (cs *Consumers) timeOf(start wire.Start) int64 {
+	next := cs.Config().Clock().UnixMilli() + 1
+	switch start.From {
+	case wire.FromNext, wire.FromLast:
+		return next
+	case wire.FromTime:
+		return max(1, int64(min(start.Value, uint64(next))))
+	}
+	return 1
+}
+
+// withinExpiry limits a Since to the expiry of its consumer. A partition that lacks the consumer may have removed it, and
+// must not repeat all that it has ever delivered.
+func (cs *Consumers) withinExpiry(c *consumers.Consumer, since int64) int64 {
+	if since == 0 || c.Config.Expire == 0 {
+		return since
+	}
+	return max(since, cs.Config().Clock().Add(-c.Config.Expire).UnixMilli())
+}
+
+// forgetFirstJoin keeps a stream from which a consumer is removed from counting as late at the next join.
+func (cs *Consumers) forgetFirstJoin(name string) {
+	for _, p := range cs.replicas.Partitions.All() {
+		a := Of(p)
+		a.mu.Lock()
+		if made, ok := a.madeFor[name]; ok {
+			a.madeFor[name] = reach{streams: made.streams}
+		}
+		a.mu.Unlock()
+	}
+}
+
 // startOf returns where a consumer begins if this partition lacks it, and its Since. elsewhere and stored are the results
 // of Consumers.elsewhere.
 func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (at uint64, since int64, err error) {
-	now := a.consumers.Config().Clock().UnixMilli()
 	if moves(q.Start) {
-		if since = now + 1; q.Start.From == wire.FromTime {
-			since = int64(min(q.Start.Value, uint64(since)))
-		}
+		since = a.consumers.timeOf(q.Start)
 	}
 	first, holds := a.noteReach(q, elsewhere, since)
 	if !holds && stored == 0 {
@@ -42,8 +73,7 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (a
 		return at, 0, err
 	}
 	first = cmp.Or(stored, first)
-	expired := q.Config.Expire > 0 && now-first > q.Config.Expire.Milliseconds() // this partition may have removed it already
-	if at, err = a.part.Resolve(q.Start); err != nil || first == 0 || first >= since || expired {
+	if at, err = a.part.Resolve(q.Start); err != nil || first == 0 || first >= since {
 		return at, since, err
 	}
 	then, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: uint64(first)})

@@ -3,6 +3,7 @@
 package consume_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,21 +13,32 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// joinPartly joins only partition 0 of a stream, at the next record. It returns the Since that the partition stores.
+// joinPartly joins only partition 0 of a stream, at the next record. It returns the Since that a backup gets.
 func (s *shop) joinPartly(stream string) int64 {
 	s.t.Helper()
 	st := s.stream(stream)
 	n := LeaderOf(s.t, s.nodes, st)
 	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromNext}}
+	q.Config.Expire = time.Hour
 	a := consume.Of(ReplicaOn(s.t, n, st))
 	_, err := a.Configure(s.ctx, q, consume.Applicant{May: Operator(n).MayIndirectly})
 	s.is(err, nil)
-	joined := time.Now()
-	Eventually(s.t, "the next millisecond", func() bool { return time.Since(joined) > time.Millisecond })
-	return a.SinceOf("billing")
+	s.tick()
+	page, err := n.Consumers.Save(s.ctx, st, 0, "")
+	s.is(err, nil)
+	copied, err := saved.Decode(page.Consumers[0].Data)
+	s.is(err, nil)
+	return copied.Since
+}
+
+func (s *shop) tick() {
+	then := time.Now()
+	Eventually(s.t, "the next millisecond", func() bool { return time.Since(then) > time.Millisecond })
 }
 
 func (s *shop) stream(name string) *cluster.Stream {
@@ -76,6 +88,40 @@ func TestLatePartitionIsNoLaterStream(t *testing.T) {
 	c := s.join(client.FromNext())
 	s.lags(c.Lag, 2)
 	s.reads(c, "a b")
+}
+
+func TestLatePartitionFollowsASeek(t *testing.T) {
+	s := openShop(t)
+	s.joinPartly("orders")
+	s.put("orders.new", 1, "old")
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
+		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
+	s.is(err, nil)
+	s.tick()
+	s.put("orders.new", 1, "a")
+	s.reads(s.join(client.FromNext()), "a")
+}
+
+func TestLatePartitionStartsWithinTheExpiry(t *testing.T) {
+	var ahead atomic.Int64
+	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s.joinPartly("orders")
+	s.put("orders.new", 1, "old")
+	ahead.Store(int64(2 * time.Hour))
+	s.put("orders.new", 1, "a")
+	s.reads(s.join(client.FromNext(), client.ExpireAfter(time.Hour)), "a")
+}
+
+func TestRemovalMakesNoLateStream(t *testing.T) {
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.joinPartly("refunds")
+	s.joinPartly("orders")
+	s.put("orders.new", 0, "old")
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
+		&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
+	s.is(err, nil)
+	s.lags(s.join(client.FromNext()).Lag, 0)
 }
 
 func TestSinceNeedsItsFormat(t *testing.T) {

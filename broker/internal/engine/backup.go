@@ -86,6 +86,9 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 			return "", err
 		}
 	}
+	if one.Since != 0 && en.AllRead(cluster.FormatStarts) != nil {
+		one.Since = 0 // as for a consumer that is created now
+	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
 	if err != nil {
 		return "", err
