@@ -301,6 +301,11 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 				moved.values("1", "2")
 				here.follow("orders", "Last-Event-ID", moved.id).values("3")
 			}
+
+			standby := StartNode(t, t.TempDir()) // with the same records as the copy
+			CreateOn(t, standby, cluster.StreamSpec{Name: "orders"})
+			visit(t, standby).publish("orders", "0", "1", "2")
+			here.follow("orders", "Last-Event-ID", visit(t, standby).follow("orders").id).values("3")
 		})
 	}
 }

@@ -51,11 +51,8 @@ func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
 	if st == nil || p.StreamCreateTime == nil || created == st.Created {
 		return p.ValidTime
 	}
-	diverged := streamrules.Promoted(st)
-	if diverged == 0 && st.Created > created {
-		diverged = st.Created
-	}
-	if diverged == 0 || diverged >= p.ValidTime.AsTime().UnixMilli() {
+	diverged := max(st.Created, streamrules.Promoted(st)) // a stream that was created later is not the original
+	if diverged < created || diverged >= p.ValidTime.AsTime().UnixMilli() {
 		return p.ValidTime
 	}
 	return timestamppb.New(time.UnixMilli(diverged))
