@@ -271,7 +271,8 @@ const (
 	toChange
 )
 
-// find returns the states of one consumer in the streams in which the caller may use it.
+// find returns the states of one consumer in the streams in which the caller may use it. If it finds none, it returns
+// the silent partitions together with the error.
 func (s *Server) find(ctx context.Context, name string, why purpose) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
 	if all, err = s.node.Consumers(); err != nil {
 		return nil, nil, nil, err
@@ -288,7 +289,7 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		if len(silent) > 0 {
 			said += ", or only in partitions that do not answer"
 		}
-		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
+		return nil, nil, silent, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}
 	if found = usable(s.rightsOf(calls.Caller(ctx)), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
 		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the permission read on all that the consumer reads"}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -221,8 +222,9 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, [
 		return nil, nil, err
 	}
 	all, found, silent, err := s.find(ctx, name, toChange)
-	if err != nil {
-		return nil, nil, err
+	if err != nil { // an unknown consumer may be in any silent partition
+		anywhere := []ConsumerState{{Config: wire.ConsumerConfig{Filters: []string{">"}}}}
+		return nil, nil, cmp.Or(s.allAnswer(ctx, anywhere, silent), err)
 	}
 	groups := slices.DeleteFunc(separate(found), func(g []ConsumerState) bool {
 		return stream != "" && !slices.ContainsFunc(g, func(c ConsumerState) bool { return c.Stream.Name == stream })

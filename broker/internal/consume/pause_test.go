@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -123,6 +125,21 @@ func TestResumeDuringFirstJoin(t *testing.T) {
 	if err = errors.Join(err, <-resumed); err != nil || joined.States("billing")[0].PausedUntil != 0 {
 		t.Errorf("the other stream has %+v, %v", joined.States("billing"), err)
 	}
+}
+
+// If the client took the consumer for unknown, it would not retry, and the pause would stay.
+func TestResumeIsRetriableWhileAllPartitionsAreDown(t *testing.T) {
+	s := openShop(t)
+	s.join()
+	s.is(s.admin.ResumeConsumer(s.ctx, "other"), admin.ErrUnknownConsumer)
+	for _, n := range s.nodes {
+		for _, p := range n.Replicas.Partitions.All() {
+			p.Raft.Close()
+		}
+	}
+	a := Administer(t, s.nodes[0])
+	_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing"})
+	a.Refused(err, codes.Unavailable, "NOT_LEADER")
 }
 
 // An older leader would take the request for a seek.
