@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -16,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
 )
 
 // consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
@@ -382,6 +384,10 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 	states, _, _, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(states, func(s State) bool { return s.Kafka }) {
 		return nil, external.CannotPause(change.Name)
+	}
+	if errors.Is(err, raft.ErrNoPeer) && env.ToWire(err) == nil { // a refusal by another node says more
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "a node that may lead a partition of the consumer does not answer: repeat the call"}
 	}
 	changed := make([]admin.ConsumerState, len(states))
 	for i := range states {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	service "github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -140,6 +141,17 @@ func TestResumeIsRetriableWhileAllPartitionsAreDown(t *testing.T) {
 	a := Administer(t, s.nodes[0])
 	_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing"})
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
+}
+
+// A leader can fail between the search for a consumer and its change.
+func TestChangeIsRetriableIfANodeIsGone(t *testing.T) {
+	s := openShop(t)
+	StopNode(t, s.nodes[2])
+	Eventually(t, "the change fails with a retriable NOT_LEADER", func() bool {
+		_, err := s.nodes[0].Consumers.ChangeConsumer(s.ctx, service.ConsumerChange{Name: "billing", Check: true})
+		e, ok := errors.AsType[*wire.Error](err)
+		return ok && e.Code == wire.CodeNotLeader && e.Bits&wire.ErrorRetriable != 0
+	})
 }
 
 // An older leader would take the request for a seek.
