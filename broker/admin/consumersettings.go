@@ -223,6 +223,7 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, [
 	}
 	all, found, silent, err := s.find(ctx, name, toChange)
 	if err != nil { // an unknown consumer may be in any silent partition
+		silent = slices.DeleteFunc(silent, func(p SilentPartition) bool { return stream != "" && p.Stream.Name != stream && s.sees(ctx)(p.Stream) })
 		anywhere := []ConsumerState{{Config: wire.ConsumerConfig{Filters: []string{">"}}}}
 		return nil, nil, cmp.Or(s.allAnswer(ctx, anywhere, silent), err)
 	}

@@ -141,6 +141,8 @@ func TestResumeIsRetriableWhileAllPartitionsAreDown(t *testing.T) {
 	a := Administer(t, s.nodes[0])
 	_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing"})
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
+	_, err = adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing", Stream: "other"})
+	a.Refused(err, codes.NotFound, "UNKNOWN_CONSUMER")
 }
 
 // A leader can fail between the search for a consumer and its change.
