@@ -112,6 +112,20 @@ func TestLatePartitionStartsWithinTheExpiry(t *testing.T) {
 	s.reads(s.join(client.FromNext(), client.ExpireAfter(time.Hour)), "a")
 }
 
+// The clock of the first join was a minute ahead. The late partition starts later by that minute, and no more.
+func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
+	var ahead atomic.Int64
+	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	ahead.Store(int64(time.Minute))
+	s.joinPartly("orders")
+	ahead.Store(0)
+	s.put("orders.new", 1, "early")
+	ahead.Store(int64(time.Minute))
+	s.put("orders.new", 1, "a b")
+	s.tick()
+	s.reads(s.join(client.FromNext()), "a b")
+}
+
 func TestRemovalMakesNoLateStream(t *testing.T) {
 	s := openShop(t)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)

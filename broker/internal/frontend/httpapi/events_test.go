@@ -310,6 +310,27 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 	}
 }
 
+// The leader's clock differs from that of the node that makes the ids.
+func TestResumeSkipsNothingWithClockSkew(t *testing.T) {
+	t.Parallel()
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
+		n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(skew) } })
+		CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+		u := visit(t, n)
+		u.publish("orders", "old")
+		unread := u.follow("orders?from=next").id
+		u.publish("orders", "a", "b")
+		s := u.open("orders", "Last-Event-ID", unread)
+		if skew > 0 { // the old record seems newer than the id
+			s.rewound("at offset 0").values("old")
+		} else {
+			s.expect("ready")
+		}
+		s.values("a")
+		u.follow("orders", "Last-Event-ID", s.id).values("b")
+	}
+}
+
 // A partition that is down stops no other. Its position is checked when it is back, however often the client resumes.
 func TestResumeWhilePartitionIsDown(t *testing.T) {
 	t.Parallel()
