@@ -94,11 +94,11 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		switch c := a.state.Consumer(name); {
 		case c == nil || ofDoor(st, c):
 		case listed:
-			all[i].Since = earliest(all[i].Since, cs.withinExpiry(c, c.Since))
+			all[i].Since = earliest(all[i].Since, c.Since)
 		default:
 			index[st.ID] = len(all)
 			made := a.madeFor[name]
-			all = append(all, State{StreamID: st.ID, Since: cs.withinExpiry(c, c.Since), MadeSince: cs.withinExpiry(c, made.since),
+			all = append(all, State{StreamID: st.ID, Since: c.Since, MadeSince: made.since,
 				ConsumerState: admin.ConsumerState{Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c),
 					MadeFor: append([]uint64{st.ID}, made.streams...)}})
 		}

@@ -16,6 +16,7 @@ func (a *Partition) Groups() map[string]*group { return a.groups }
 func (a *Partition) Mu() *sync.Mutex           { return &a.mu }
 func (a *Partition) State() *consumers.State   { return &a.state }
 
+var Expire = (*Partition).expire
 var PublishDead = (*Partition).publishDead
 
 type ConsumersRequest = consumersRequest

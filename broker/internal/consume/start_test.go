@@ -102,14 +102,41 @@ func TestLatePartitionFollowsASeek(t *testing.T) {
 	s.reads(s.join(client.FromNext()), "a")
 }
 
-func TestLatePartitionStartsWithinTheExpiry(t *testing.T) {
+// The consumer has outlived its expiry, as it does while the cluster is stopped, or in a backup.
+func TestLatePartitionStartsBeforeTheExpiry(t *testing.T) {
 	var ahead atomic.Int64
 	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	s.joinPartly("orders")
-	s.put("orders.new", 1, "old")
-	ahead.Store(int64(2 * time.Hour))
 	s.put("orders.new", 1, "a")
-	s.reads(s.join(client.FromNext(), client.ExpireAfter(time.Hour)), "a")
+	ahead.Store(int64(2 * time.Hour))
+	s.put("orders.new", 1, "b")
+	c := s.join(client.FromNext(), client.ExpireAfter(time.Hour))
+	s.lags(c.Lag, 2)
+	s.reads(c, "a b")
+}
+
+// The consumer expires in partition 0, and a member returns before it expires in partition 1.
+func TestPartlyExpiredConsumerContinues(t *testing.T) {
+	s := openShop(t)
+	c := s.join(client.FromNext(), client.ExpireAfter(time.Hour))
+	s.tick()
+	s.put("orders.new", 0, "done")
+	s.reads(c, "done")
+	s.is(c.Close(), nil)
+	s.put("orders.new", 0, "a")
+	st := s.stream("orders")
+	a, now := consume.Of(ReplicaOn(t, LeaderOf(t, s.nodes, st), st)), time.Now()
+	Eventually(t, "the consumer has expired", func() bool {
+		now = now.Add(time.Hour)
+		consume.Expire(a, now)
+		a.Mu().Lock()
+		defer a.Mu().Unlock()
+		return a.State().Consumer("billing") == nil
+	})
+	s.tick()
+	c = s.join(client.FromNext(), client.ExpireAfter(time.Hour))
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
 }
 
 // The clock of the first join was a minute ahead. The late partition starts later by that minute, and no more.
