@@ -271,9 +271,9 @@ const (
 	toChange
 )
 
-// find returns the states of one consumer in the streams in which the caller may use it. If it finds none, it returns
-// the silent partitions together with the error.
-func (s *Server) find(ctx context.Context, name string, why purpose) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
+// find returns the states of one consumer in the streams in which the caller may use it. stream is the one that the
+// request names, if any; see notFound.
+func (s *Server) find(ctx context.Context, name, stream string, why purpose) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
 	if all, err = s.node.Consumers(); err != nil {
 		return nil, nil, nil, err
 	}
@@ -285,11 +285,7 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 	if len(found) == 0 && unconfirmed != nil {
 		return nil, nil, nil, unconfirmed
 	} else if len(found) == 0 {
-		said := "there is no consumer " + name
-		if len(silent) > 0 {
-			said += ", or only in partitions that do not answer"
-		}
-		return nil, nil, silent, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
+		return nil, nil, nil, s.notFound(ctx, name, stream, silent)
 	}
 	if found = usable(s.rightsOf(calls.Caller(ctx)), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
 		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
@@ -304,6 +300,16 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		return nil, nil, nil, unconfirmed
 	}
 	return all, found, silent, nil
+}
+
+// notFound returns the error for a consumer that no partition has reported. It is retriable if a silent partition may
+// have the consumer. If stream is not empty, only its partitions count.
+func (s *Server) notFound(ctx context.Context, name, stream string, silent []SilentPartition) error {
+	sees := s.sees(ctx)
+	silent = slices.DeleteFunc(silent, func(p SilentPartition) bool { return stream != "" && p.Stream.Name != stream && sees(p.Stream) })
+	anywhere := []ConsumerState{{Config: wire.ConsumerConfig{Filters: []string{">"}}}}
+	return cmp.Or[error](errSilent("consumer "+name+" may be in partitions that do not answer", silentFor(anywhere, silent, sees)),
+		&failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", "there is no consumer " + name})
 }
 
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
@@ -334,7 +340,7 @@ func usable(may scope.Rights, states []ConsumerState, why purpose) []ConsumerSta
 
 // GetConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) (*adminv1.GetConsumerResponse, error) {
-	_, found, silent, err := s.find(ctx, r.Consumer, toLook)
+	_, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toLook)
 	if err != nil {
 		return nil, err
 	}
@@ -354,7 +360,7 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
+	all, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}
@@ -369,7 +375,7 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	case r.Partition != nil && r.Stream == "":
 		return nil, badField("partition", "needs a stream")
 	case len(found) == 0:
-		return nil, badField("stream", "the consumer does not read this stream or partition")
+		return nil, badField("stream", "the consumer does not read this stream or partition, or no member has joined it yet")
 	case start.From == wire.FromOffset && len(found) > 1:
 		return nil, badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
 	case start.From == wire.FromOffset && start.Value > found[0].High: // another node's refusal would come without its code
@@ -425,8 +431,12 @@ func errGroupInUse(name string) error {
 
 // allAnswer returns an error if partitions may have the consumer, but do not answer.
 func (s *Server) allAnswer(ctx context.Context, found []ConsumerState, silent []SilentPartition) error {
-	missing := silentFor(found, silent, s.sees(ctx))
-	if len(missing) == 0 {
+	return errSilent("nothing was changed, because these partitions do not answer", silentFor(found, silent, s.sees(ctx)))
+}
+
+// errSilent returns a retriable error that names the results of silentFor, or nil if there are none.
+func errSilent(text string, missing []string) error {
+	if missing = slices.Compact(missing); len(missing) == 0 {
 		return nil
 	}
 	const most = 5
@@ -436,7 +446,7 @@ func (s *Server) allAnswer(ctx context.Context, found []ConsumerState, silent []
 		missing = missing[:most]
 	}
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Message: "nothing was changed, because these partitions do not answer: " + strings.Join(missing, ", ") + more}
+		Message: text + ": " + strings.Join(missing, ", ") + more}
 }
 
 func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
@@ -472,7 +482,7 @@ func seekOf(c *ConsumerState) *adminv1.Seek {
 
 // DeleteConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRequest) (*adminv1.DeleteConsumerResponse, error) {
-	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
+	all, found, silent, err := s.find(ctx, r.Consumer, "", toChange)
 	if err == nil {
 		err = s.allAnswer(ctx, found, silent)
 	}
@@ -488,7 +498,7 @@ func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRe
 // DeleteStreamConsumer implements adminv1.ConsumerServiceServer. It is a method of its own, because an older node would
 // ignore a new field of DeleteConsumer, and remove the consumer from all streams.
 func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStreamConsumerRequest) (*adminv1.DeleteStreamConsumerResponse, error) {
-	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
+	all, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -221,11 +220,9 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, [
 	if err := s.node.DeclaresConsumers(); err != nil {
 		return nil, nil, err
 	}
-	all, found, silent, err := s.find(ctx, name, toChange)
-	if err != nil { // an unknown consumer may be in any silent partition
-		silent = slices.DeleteFunc(silent, func(p SilentPartition) bool { return stream != "" && p.Stream.Name != stream && s.sees(ctx)(p.Stream) })
-		anywhere := []ConsumerState{{Config: wire.ConsumerConfig{Filters: []string{">"}}}}
-		return nil, nil, cmp.Or(s.allAnswer(ctx, anywhere, silent), err)
+	all, found, silent, err := s.find(ctx, name, stream, toChange)
+	if err != nil {
+		return nil, nil, err
 	}
 	groups := slices.DeleteFunc(separate(found), func(g []ConsumerState) bool {
 		return stream != "" && !slices.ContainsFunc(g, func(c ConsumerState) bool { return c.Stream.Name == stream })

@@ -28,7 +28,7 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 			return nil, badField("subject", "%v", err)
 		}
 	}
-	all, found, _, err := s.find(ctx, r.Consumer, toLook)
+	all, found, _, err := s.find(ctx, r.Consumer, "", toLook)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	if len(r.Reason) > wire.MaxReason {
 		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
 	}
-	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
+	all, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}

@@ -128,8 +128,8 @@ func TestResumeDuringFirstJoin(t *testing.T) {
 	}
 }
 
-// If the client took the consumer for unknown, it would not retry, and the pause would stay.
-func TestResumeIsRetriableWhileAllPartitionsAreDown(t *testing.T) {
+// If the client took the consumer for unknown, it would not retry. The pause would stay, or a consumer that seems deleted.
+func TestCallsAreRetriableWhileAllPartitionsAreDown(t *testing.T) {
 	s := openShop(t)
 	s.join()
 	s.is(s.admin.ResumeConsumer(s.ctx, "other"), admin.ErrUnknownConsumer)
@@ -143,6 +143,11 @@ func TestResumeIsRetriableWhileAllPartitionsAreDown(t *testing.T) {
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
 	_, err = adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing", Stream: "other"})
 	a.Refused(err, codes.NotFound, "UNKNOWN_CONSUMER")
+	api := adminv1.NewConsumerServiceClient(a.Conn)
+	_, err = api.GetConsumer(s.ctx, &adminv1.GetConsumerRequest{Consumer: "billing"})
+	a.Refused(err, codes.Unavailable, "NOT_LEADER")
+	_, err = api.DeleteConsumer(s.ctx, &adminv1.DeleteConsumerRequest{Consumer: "billing"})
+	a.Refused(err, codes.Unavailable, "NOT_LEADER")
 }
 
 // A leader can fail between the search for a consumer and its change.
