@@ -53,9 +53,9 @@ oldest first.
 --as NAME joins a consumer group, and commits what it has printed. The next sub --as NAME
 continues there, on any machine. Commands that run at the same time share the partitions.
 --queue NAME shares the records of a work queue. Each record goes to one reader, which
-acks it after printing it. With either flag, --from applies only to a new consumer group
-or queue, and you can give several filters. All members must give the same ones, in any
-order. See tidewire consumer --help.
+acks it after printing it. With either flag, --from applies only to partitions in which the
+consumer is new, and you can give several filters. All members must give the same start,
+and the same filters in any order. See tidewire consumer --help.
 
 Exit codes:
   0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
