@@ -147,9 +147,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		cs.Failures.Forget(func(f *diagnose.Cause) bool {
 			return (f.Consumer == c.Name && f.Kind != diagnose.Rewound || f.Kind == diagnose.Matched) && slices.Contains(c.Streams, f.Stream)
 		})
-		if c.Remove {
-			cs.forgetFirstJoin(c.Name)
-		}
+		cs.forgetStarts(c.Name, c.Remove)
 	}
 	return all, nil
 }

@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package consume_test
 
 import (
@@ -5,64 +7,109 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/client/go/admin"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// A job that expires before it is done is finished without a dead letter, and the next one of its key is given out.
-func TestQueueFinishesExpiredJobs(t *testing.T) {
-	for _, test := range []struct {
-		name    string
-		outcome wire.Outcome
-		waits   bool // for the stream of dead letters
-	}{{"retried", wire.OutcomeRetry, false}, {"rejected", wire.OutcomeReject, false}, {"waiting", wire.OutcomeReject, true}} {
-		t.Run(test.name, func(t *testing.T) {
-			t.Parallel()
-			var ahead atomic.Int64
-			n := StartNode(t, t.TempDir(), func(c *env.Config) {
-				c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-			})
-			jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
-			c, err := client.Connect(t.Context(), n.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer c.Close()
-			for _, ttl := range []time.Duration{time.Hour, 0} {
-				if _, err := c.Publish(t.Context(), client.Message{Subject: "jobs.new", Key: []byte("k"), TTL: ttl}); err != nil {
-					t.Fatal(err)
+func (s *shop) joinExpiring() *client.Consumer {
+	s.t.Helper()
+	return s.join(client.FromNext(), client.ExpireAfter(time.Hour))
+}
+
+// expirePartly has a member process a record and leave. The consumer then expires only in partition 0 of orders.
+func (s *shop) expirePartly() {
+	s.t.Helper()
+	c := s.joinExpiring()
+	s.tick()
+	s.put("orders.new", 0, "done")
+	s.reads(c, "done")
+	s.is(c.Close(), nil)
+	s.put("orders.new", 0, "a")
+	s.expireIn(0)
+}
+
+func (s *shop) expireIn(partition uint32) {
+	s.t.Helper()
+	st, now := s.stream("orders"), time.Now()
+	Eventually(s.t, "the consumer has expired", func() bool {
+		now = now.Add(time.Hour)
+		for _, n := range s.nodes {
+			for _, p := range n.Replicas.Partitions.All() {
+				if a := consume.Of(p); p.Stream().ID == st.ID && p.Number == partition && p.Raft.IsLeader() {
+					consume.Expire(a, now)
+					return len(a.States("billing")) == 0
 				}
 			}
-			config, st := queueOf("jobs.>"), wire.StreamInfo{ID: jobs.ID}
-			config.DeadLetter = "dead.jobs"
-			p := ConnectConsumer(t, n)
-			corr := p.Consume(st, 0, "workers", "a", config)
-			p.Delivered(corr, 1)
-			letters := ReplicaOn(t, n, dead)
-			if test.waits {
-				Administer(t, n).Delete("dead")
-				Eventually(t, "the stream takes no records", letters.Gone.Load)
-			} else {
-				ahead.Store(int64(2 * time.Hour))
-			}
-			p.Answer(corr, st, 0, 0, 1, test.outcome)
-			p.Settled(1)
-			ahead.Store(int64(2 * time.Hour))
-			if got, _ := p.Delivered(corr, 1); got[0].Offset != 1 {
-				t.Fatalf("the worker gets %+v", got)
-			}
-			p.Answer(corr, st, 0, 1, 2, wire.OutcomeDone)
-			Eventually(t, "the queue has finished both jobs", func() bool {
-				s, _ := consume.Of(ReplicaOn(t, n, jobs)).Stored("workers")
-				return s.To == 2 && len(s.Open) == 0
-			})
-			if !test.waits && letters.High() > 0 {
-				t.Error("there is a dead letter")
-			}
-		})
+		}
+		return false
+	})
+	s.tick()
+}
+
+func TestPartlyExpiredConsumerContinues(t *testing.T) {
+	s := openShop(t)
+	s.expirePartly()
+	c := s.joinExpiring()
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
+}
+
+// Only another stream still has the consumer, and its leaders are new.
+func TestPartlyExpiredConsumerContinuesInAWholeStream(t *testing.T) {
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
+	s.put("orders.new", 0, "old")
+	s.expirePartly()
+	s.expireIn(1)
+	for _, n := range s.nodes {
+		for _, p := range n.Replicas.Partitions.All() {
+			consume.Of(p).ForgetReach()
+		}
 	}
+	c := s.joinExpiring()
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
+}
+
+func TestPartlyExpiredConsumerFollowsASeek(t *testing.T) {
+	s, before := openShop(t), timestamppb.Now()
+	s.expirePartly()
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
+		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Time{Time: before}})
+	s.is(err, nil)
+	c := s.joinExpiring()
+	s.lags(c.Lag, 2)
+	s.reads(c, "a done")
+}
+
+func TestPartlyExpiredConsumerIsToldOfLoss(t *testing.T) {
+	s := openShop(t)
+	s.expirePartly()
+	st := s.stream("orders")
+	n := LeaderOf(t, s.nodes, st)
+	DeleteBelow(t, n, st.ID, 2)
+	Eventually(t, "the records are deleted", func() bool { return ReplicaOn(t, n, st).Start() == 2 })
+	s.put("orders.new", 0, "b")
+	for _, err := range s.joinExpiring().All(s.ctx) {
+		s.is(err, client.ErrOffsetRange)
+		break
+	}
+}
+
+// The partition that is joined last still remembers the earlier consumer.
+func TestExpiredConsumerStartsAgain(t *testing.T) {
+	var ahead atomic.Int64
+	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s.expirePartly()
+	s.put("orders.new", 1, "old")
+	s.expireIn(1)
+	ahead.Store(int64(time.Hour))
+	s.joinPartly("orders")
+	s.lags(s.joinExpiring().Lag, 0)
 }

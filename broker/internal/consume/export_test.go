@@ -41,3 +41,9 @@ var PlaceOfLetter = placeOfLetter
 
 const RedriveSuffix = redriveSuffix
 const SecondPart = secondPart
+
+func (a *Partition) ForgetReach() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	clear(a.madeFor)
+}

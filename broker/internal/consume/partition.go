@@ -38,7 +38,7 @@ type Partition struct {
 	after    []func()       // are called then, with mu
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
-	expired  []expired            // the oldest first
+	expired  expiredConsumers
 	earlier  earlierHolders
 	tallies  map[uint64]tally                         // by the ID of the consumer
 	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name

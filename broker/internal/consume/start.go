@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -41,46 +39,14 @@ func (cs *Consumers) timeOf(start wire.Start) int64 {
 	return 1
 }
 
-// expired is a consumer that has expired in this partition. An election restarts the timer, so other partitions may
-// keep it for longer. If a member returns then, this partition continues at floor: it is not a late one.
-type expired struct {
-	name   string
-	since  int64
-	expiry time.Duration
-	floor  uint64
-}
-
-// mostExpired is how many expired consumers a leader remembers. Without that memory it repeats records, and skips none.
-const mostExpired = 64
-
-func (a *Partition) noteExpiredLocked(c *consumers.Consumer) {
-	if since := cmp.Or(c.Since, a.madeFor[c.Name].since); since != 0 {
-		a.expired = slices.DeleteFunc(a.expired, func(e expired) bool { return e.name == c.Name })
-		a.expired = append(a.expired[max(0, len(a.expired)+1-mostExpired):], expired{c.Name, since, c.Config.Expire, c.Floor})
-	}
-}
-
-// startSince returns the start in this partition of a consumer that has the Since first in other partitions.
-//
-// The Since of one consumer differs slightly between partitions that were joined at once. That of a new consumer with the
-// same name is later by at least the expiry, unless it starts at a time in the past.
-func (a *Partition) startSince(q *wire.Consume, first int64) wire.Start {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, e := range a.expired {
-		if e.name == q.Consumer && q.Start.From != wire.FromTime && max(first-e.since, e.since-first) < e.expiry.Milliseconds() {
-			return wire.Start{From: wire.FromOffset, Value: e.floor}
-		}
-	}
-	return wire.Start{From: wire.FromTime, Value: uint64(first)}
-}
-
-// forgetFirstJoin keeps a stream from which a consumer is removed from counting as late at the next join.
-func (cs *Consumers) forgetFirstJoin(name string) {
+// forgetStarts is called after a seek or a removal, which outdates the offsets of partitions in which the consumer has
+// expired. A stream from which it is removed must also not count as late at the next join.
+func (cs *Consumers) forgetStarts(name string, removed bool) {
 	for _, p := range cs.replicas.Partitions.All() {
 		a := Of(p)
 		a.mu.Lock()
-		if made, ok := a.madeFor[name]; ok {
+		a.expired.forget(name)
+		if made, ok := a.madeFor[name]; ok && removed {
 			a.madeFor[name] = reach{streams: made.streams}
 		}
 		a.mu.Unlock()
@@ -94,15 +60,18 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (a
 		since = a.consumers.timeOf(q.Start)
 	}
 	first, holds := a.noteReach(q, elsewhere, since)
+	first = cmp.Or(stored, first)
+	if e, ok := a.expiredHere(q, first, elsewhere); ok {
+		return e.floor, e.since, nil
+	}
 	if !holds && stored == 0 {
 		at, err = a.part.Resolve(wire.Start{From: wire.FromFirst})
 		return at, 0, err
 	}
-	first = cmp.Or(stored, first)
 	if at, err = a.part.Resolve(q.Start); err != nil || first == 0 || first >= since {
 		return at, since, err
 	}
-	then, err := a.part.Resolve(a.startSince(q, first))
+	then, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: uint64(first)})
 	return min(at, then), first, err
 }
 

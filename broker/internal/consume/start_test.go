@@ -115,30 +115,6 @@ func TestLatePartitionStartsBeforeTheExpiry(t *testing.T) {
 	s.reads(c, "a b")
 }
 
-// The consumer expires in partition 0, and a member returns before it expires in partition 1.
-func TestPartlyExpiredConsumerContinues(t *testing.T) {
-	s := openShop(t)
-	c := s.join(client.FromNext(), client.ExpireAfter(time.Hour))
-	s.tick()
-	s.put("orders.new", 0, "done")
-	s.reads(c, "done")
-	s.is(c.Close(), nil)
-	s.put("orders.new", 0, "a")
-	st := s.stream("orders")
-	a, now := consume.Of(ReplicaOn(t, LeaderOf(t, s.nodes, st), st)), time.Now()
-	Eventually(t, "the consumer has expired", func() bool {
-		now = now.Add(time.Hour)
-		consume.Expire(a, now)
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		return a.State().Consumer("billing") == nil
-	})
-	s.tick()
-	c = s.join(client.FromNext(), client.ExpireAfter(time.Hour))
-	s.lags(c.Lag, 1)
-	s.reads(c, "a")
-}
-
 // The clock of the first join was a minute ahead. The late partition starts later by that minute, and no more.
 func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
 	var ahead atomic.Int64

@@ -1,0 +1,57 @@
+package consume
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// An election restarts the timer after which a partition removes an unused consumer. So a member can return when its
+// consumer has expired in only some partitions. These would look late, and repeat all records since the first join.
+// Their leaders therefore remember the last offsets. Without that memory they repeat records, and skip none.
+
+// mostExpired is how many expired consumers the leader of a partition remembers.
+const mostExpired = 64
+
+type expiredConsumer struct {
+	name   string
+	since  int64
+	expiry time.Duration
+	floor  uint64
+}
+
+// expiredConsumers has the oldest first.
+type expiredConsumers []expiredConsumer
+
+func (all *expiredConsumers) forget(name string) {
+	*all = slices.DeleteFunc(*all, func(e expiredConsumer) bool { return e.name == name })
+}
+
+func (a *Partition) noteExpiredLocked(c *consumers.Consumer) {
+	a.expired.forget(c.Name)
+	if since := cmp.Or(c.Since, a.madeFor[c.Name].since); since != 0 {
+		a.expired = append(a.expired[max(0, len(a.expired)+1-mostExpired):], expiredConsumer{c.Name, since, c.Config.Expire, c.Floor})
+	}
+}
+
+// expiredHere reports whether the consumer of q has expired here, and still exists in another partition. first is its
+// Since there, or 0 if only the other streams in elsewhere can tell.
+//
+// The Since of one consumer differs slightly between partitions that were joined at once. That of a new consumer with the
+// same name is later by at least the expiry, unless it starts at a time in the past.
+func (a *Partition) expiredHere(q *wire.Consume, first int64, elsewhere []State) (expiredConsumer, bool) {
+	if len(elsewhere) > 0 {
+		first = cmp.Or(first, elsewhere[0].Since)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, e := range a.expired {
+		if e.name == q.Consumer && first != 0 && q.Start.From != wire.FromTime {
+			return e, max(first-e.since, e.since-first) < e.expiry.Milliseconds()
+		}
+	}
+	return expiredConsumer{}, false
+}
