@@ -2,9 +2,11 @@ package harness
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -68,12 +70,24 @@ func build(v Variant) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	dependOnSources(root)
 	cmd := exec.Command("go", append(args, "./cmd/tidewire")...)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
 	}
 	return path, nil
+}
+
+// dependOnSources keeps go test from reusing a result after the binary's sources have changed. Its cache knows nothing of
+// child processes, but it does note the entries of each directory that a test reads.
+func dependOnSources(root string) {
+	_ = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && path != root && d.IsDir() && slices.Contains([]string{".git", "build", "node_modules"}, d.Name()) {
+			return fs.SkipDir
+		}
+		return nil // go build reports a source that cannot be read
+	})
 }
 
 // Release returns the path of the program of an earlier commit. The first call builds it and keeps it in build/releases/. It needs the
