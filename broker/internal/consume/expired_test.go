@@ -36,18 +36,12 @@ func (s *shop) expirePartly() {
 
 func (s *shop) expireIn(partition uint32) {
 	s.t.Helper()
-	st, now := s.stream("orders"), time.Now()
+	now := time.Now()
 	Eventually(s.t, "the consumer has expired", func() bool {
 		now = now.Add(time.Hour)
-		for _, n := range s.nodes {
-			for _, p := range n.Replicas.Partitions.All() {
-				if a := consume.Of(p); p.Stream().ID == st.ID && p.Number == partition && p.Raft.IsLeader() {
-					consume.Expire(a, now)
-					return len(a.States("billing")) == 0
-				}
-			}
-		}
-		return false
+		_, a := s.leader("orders", partition)
+		consume.Expire(a, now)
+		return len(a.States("billing")) == 0
 	})
 	s.tick()
 }
@@ -67,11 +61,7 @@ func TestPartlyExpiredConsumerContinuesInAWholeStream(t *testing.T) {
 	s.put("orders.new", 0, "old")
 	s.expirePartly()
 	s.expireIn(1)
-	for _, n := range s.nodes {
-		for _, p := range n.Replicas.Partitions.All() {
-			consume.Of(p).ForgetReach()
-		}
-	}
+	s.forgetReach()
 	c := s.joinExpiring()
 	s.lags(c.Lag, 1)
 	s.reads(c, "a")
@@ -110,6 +100,6 @@ func TestExpiredConsumerStartsAgain(t *testing.T) {
 	s.put("orders.new", 1, "old")
 	s.expireIn(1)
 	ahead.Store(int64(time.Hour))
-	s.joinPartly("orders")
+	s.joinPartly("orders", 0)
 	s.lags(s.joinExpiring().Lag, 0)
 }

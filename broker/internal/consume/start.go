@@ -59,7 +59,7 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (a
 	if moves(q.Start) {
 		since = a.consumers.timeOf(q.Start)
 	}
-	first, holds := a.noteReach(q, elsewhere, since)
+	first, holds := a.noteReach(q, elsewhere, earliest(since, stored)) // a late partition makes no first join
 	first = cmp.Or(stored, first)
 	if e, ok := a.expiredHere(q, first, elsewhere); ok {
 		return e.floor, e.since, nil

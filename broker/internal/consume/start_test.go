@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
@@ -18,22 +19,46 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// joinPartly joins only partition 0 of a stream, at the next record. It returns the Since that a backup gets.
-func (s *shop) joinPartly(stream string) int64 {
+// joinPartly joins only one partition of a stream, at the next record. It returns the Since that a backup gets.
+func (s *shop) joinPartly(stream string, partition uint32) int64 {
 	s.t.Helper()
 	st := s.stream(stream)
-	n := LeaderOf(s.t, s.nodes, st)
+	n, a := s.leader(stream, partition)
 	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromNext}}
 	q.Config.Expire = time.Hour
-	a := consume.Of(ReplicaOn(s.t, n, st))
 	_, err := a.Configure(s.ctx, q, consume.Applicant{May: Operator(n).MayIndirectly})
 	s.is(err, nil)
 	s.tick()
-	page, err := n.Consumers.Save(s.ctx, st, 0, "")
+	page, err := n.Consumers.Save(s.ctx, st, partition, "")
 	s.is(err, nil)
 	copied, err := saved.Decode(page.Consumers[0].Data)
 	s.is(err, nil)
 	return copied.Since
+}
+
+func (s *shop) leader(stream string, partition uint32) (n *node.Node, a *consume.Partition) {
+	s.t.Helper()
+	Eventually(s.t, "the partition has a leader", func() bool {
+		for _, n = range s.nodes {
+			for _, p := range n.Replicas.Partitions.All() {
+				if p.Stream().Name == stream && p.Number == partition && p.CheckLeads() == nil {
+					a = consume.Of(p)
+					return true
+				}
+			}
+		}
+		return false
+	})
+	return n, a
+}
+
+// forgetReach drops what a new leader does not know.
+func (s *shop) forgetReach() {
+	for _, n := range s.nodes {
+		for _, p := range n.Replicas.Partitions.All() {
+			consume.Of(p).ForgetReach()
+		}
+	}
 }
 
 func (s *shop) tick() {
@@ -54,7 +79,7 @@ func TestLatePartitionStartsAtTheFirstJoin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openShop(t)
 			s.put("orders.new", 1, "old")
-			s.joinPartly("orders")
+			s.joinPartly("orders", 0)
 			StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
 			s.put("orders.new", 0, "a")
 			s.put("orders.new", 1, "b c")
@@ -69,8 +94,21 @@ func TestLateStreamStartsAtTheFirstJoin(t *testing.T) {
 	s := openShop(t)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
 	s.put("orders.new", 1, "old")
-	s.joinPartly("refunds")
+	s.joinPartly("refunds", 0)
 	s.put("orders.new", 1, "a")
+	c := s.join(client.FromNext())
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
+}
+
+func TestLatePartitionMovesNoStartOfALateStream(t *testing.T) {
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.joinPartly("orders", 0)
+	s.forgetReach()
+	s.put("refunds.new", 0, "a")
+	s.tick()
+	s.joinPartly("orders", 1)
 	c := s.join(client.FromNext())
 	s.lags(c.Lag, 1)
 	s.reads(c, "a")
@@ -80,10 +118,10 @@ func TestLateStreamStartsAtTheFirstJoin(t *testing.T) {
 func TestLatePartitionIsNoLaterStream(t *testing.T) {
 	s := openShop(t)
 	s.put("orders.new", 1, "old")
-	s.joinPartly("orders")
+	s.joinPartly("orders", 0)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
 	s.put("refunds.new", 1, "a")
-	s.joinPartly("refunds")
+	s.joinPartly("refunds", 0)
 	s.put("orders.new", 1, "b")
 	c := s.join(client.FromNext())
 	s.lags(c.Lag, 2)
@@ -92,7 +130,7 @@ func TestLatePartitionIsNoLaterStream(t *testing.T) {
 
 func TestLatePartitionFollowsASeek(t *testing.T) {
 	s := openShop(t)
-	s.joinPartly("orders")
+	s.joinPartly("orders", 0)
 	s.put("orders.new", 1, "old")
 	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
 		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
@@ -106,7 +144,7 @@ func TestLatePartitionFollowsASeek(t *testing.T) {
 func TestLatePartitionStartsBeforeTheExpiry(t *testing.T) {
 	var ahead atomic.Int64
 	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
-	s.joinPartly("orders")
+	s.joinPartly("orders", 0)
 	s.put("orders.new", 1, "a")
 	ahead.Store(int64(2 * time.Hour))
 	s.put("orders.new", 1, "b")
@@ -120,7 +158,7 @@ func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
 	var ahead atomic.Int64
 	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ahead.Store(int64(time.Minute))
-	s.joinPartly("orders")
+	s.joinPartly("orders", 0)
 	ahead.Store(0)
 	s.put("orders.new", 1, "early")
 	ahead.Store(int64(time.Minute))
@@ -132,8 +170,8 @@ func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
 func TestRemovalMakesNoLateStream(t *testing.T) {
 	s := openShop(t)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
-	s.joinPartly("refunds")
-	s.joinPartly("orders")
+	s.joinPartly("refunds", 0)
+	s.joinPartly("orders", 0)
 	s.put("orders.new", 0, "old")
 	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
 		&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
@@ -144,7 +182,7 @@ func TestRemovalMakesNoLateStream(t *testing.T) {
 func TestSinceNeedsItsFormat(t *testing.T) {
 	for format, stored := range map[int]bool{cluster.FormatStarts - 1: false, cluster.FormatStarts: true} {
 		s := openShop(t, func(c *env.Config) { c.MaxFormat = format })
-		if since := s.joinPartly("orders"); (since != 0) != stored {
+		if since := s.joinPartly("orders", 0); (since != 0) != stored {
 			t.Errorf("with format %d, the partition stores %d", format, since)
 		}
 	}
