@@ -4,6 +4,7 @@ package httpapi_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
@@ -12,7 +13,8 @@ import (
 // Each client has its own host and TLS connection, and the publishers leave theirs open.
 func TestIdleClientsAreCheap(t *testing.T) {
 	// The clients share the heap, so the limit applies only to the node's budgets, not to the garbage collector.
-	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit, c.OwnsProcess = 768<<20, false })
+	// On a busy machine, a collection of that heap can delay a TLS handshake for seconds.
+	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit, c.OwnsProcess, c.HandshakeTimeout = 768<<20, false, time.Minute })
 	u.ctx = t.Context()
 	web, pay := team(t, n, cluster.StreamSpec{Name: "web"}), team(t, n, cluster.StreamSpec{Name: "pay"})
 	readers := make([]*source, 5000)
