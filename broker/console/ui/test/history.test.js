@@ -41,6 +41,7 @@ test('a page that opens later shows what happened before', async (t) => {
     const captions = []
     for (let x = 2; x < width; x += width / 25) {
       await plot.hover({ position: { x, y: 20 } })
+      await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))) // the legend follows later
       captions.push(await chart.locator('.legend').textContent())
     }
     assert.match(captions.join('\n'), earlier, place)
