@@ -12,6 +12,7 @@ import (
 // An election restarts the timer after which a partition removes an unused consumer. So a member can return when its
 // consumer has expired in only some partitions. These would look late, and repeat all records since the first join.
 // Their leaders therefore remember the last offsets. Without that memory they repeat records, and skip none.
+// A node forgets them when it stops leading, because it may miss a later seek.
 
 // mostExpired is how many expired consumers the leader of a partition remembers.
 const mostExpired = 64

@@ -3,6 +3,7 @@
 package consume_test
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -73,6 +74,24 @@ func TestPartlyExpiredConsumerFollowsASeek(t *testing.T) {
 	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
 		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Time{Time: before}})
 	s.is(err, nil)
+	c := s.joinExpiring()
+	s.lags(c.Lag, 2)
+	s.reads(c, "a done")
+}
+
+// The first leader knows nothing of a seek at the second one. It could also be partitioned from that node.
+func TestFormerLeaderForgetsExpiredConsumer(t *testing.T) {
+	s, before := openShop(t), timestamppb.Now()
+	s.expirePartly()
+	first, _ := s.leader("orders", 0)
+	second, group := s.nodes[(slices.Index(s.nodes, first)+1)%3], s.stream("orders").Partitions[0].Group
+	s.is(first.Placer.TransferGroup(s.ctx, first.Replicas.Group(group), second.Self), nil)
+	s.is(s.joinExpiring().Close(), nil)
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, second).Conn).SeekConsumer(s.ctx, &adminv1.SeekConsumerRequest{
+		Consumer: "billing", Stream: "orders", Partition: new(uint32(0)), To: &adminv1.SeekConsumerRequest_Time{Time: before}})
+	s.is(err, nil)
+	s.expireIn(0)
+	s.is(second.Placer.TransferGroup(s.ctx, second.Replicas.Group(group), first.Self), nil)
 	c := s.joinExpiring()
 	s.lags(c.Lag, 2)
 	s.reads(c, "a done")

@@ -92,7 +92,7 @@ func (a *Partition) Restore(data []byte) error {
 func (a *Partition) Lead(leads bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.leads, a.fences = leads, nil
+	a.leads, a.fences, a.expired = leads, nil, nil
 	if leads {
 		a.earlier = holdersOf(&a.state)
 	} else {
