@@ -2,15 +2,13 @@
 // .github/workflows/pipeline.yaml does the same. The steps are scripts, so both stay alike.
 //
 // The agent needs root, Go, make, buildah, skopeo, helm and kubectl. Jenkins needs two credentials: tidewire-registry, a user name and password for
-// the registry, and tidewire-kubeconfig, a file for kubectl.
+// the registry, and tidewire-kubeconfig, a file for kubectl. The environment variable IMAGE names the image in that
+// registry, such as registry.example.org/tidewire.
 pipeline {
     agent any
     options {
         timeout(time: 3, unit: 'HOURS')
         disableConcurrentBuilds()
-    }
-    environment {
-        IMAGE = 'ghcr.io/tidewire/tidewire'
     }
     stages {
         stage('Test') {

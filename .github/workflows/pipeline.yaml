@@ -10,7 +10,7 @@ on:
 permissions:
   contents: read
 env:
-  IMAGE: ghcr.io/tidewire/tidewire
+  IMAGE: ghcr.io/${{ github.repository }}
 
 jobs:
   test:

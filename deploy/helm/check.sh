@@ -52,6 +52,17 @@ grep -q -F 'config/$(POD_NAME).yaml' "$work/everything.yaml" || fail "with zone.
 zones=$(awk '/^  everything-tidewire-[0-9]+.yaml:/ { printf " %d:", pod++ } /^    node.zone:/ { printf "%s", $2 }' "$work/everything.yaml")
 [ "$zones" = ' 0:"eu-1a" 1:"2" 2: 3:"eu-1a" 4:' ] || fail "zone.pods gives the pods these zones:$zones"
 
+pulls() { # pulls 'IMAGE POLICY' ARGUMENT...: all containers have this image and pull policy
+	local got
+	got=$(helm template tidewire tidewire "${@:2}" |
+		awk '$1 == "image:" { sub(/:[^:]*$/, "", $2); image = $2 } $1 == "imagePullPolicy:" { print image, $2 }' | sort -u)
+	[ "$got" = "$1" ] || fail "with '${*:2}', the containers have $got, want $1"
+}
+pulls 'localhost/tidewire Never'
+pulls 'localhost/tidewire Never' --values values/everything.yaml --set image.repository=localhost/tidewire
+pulls 'localhost:5000/tidewire IfNotPresent' --set image.repository=localhost:5000/tidewire
+pulls 'registry.example.org/tidewire Always' --values values/everything.yaml
+
 for wrong in 'addresses={a:1,b:1}' 'addresses={a:1,a:1,b:1}' 'addresses={a,b,c}' 'natsAddresses={a:1,b:1,c:1}'; do
 	! helm template tidewire tidewire --set "external.$wrong" >/dev/null 2>&1 || fail "the chart accepts external.$wrong"
 done

@@ -11,7 +11,7 @@ if [ -z "${TW_KUBE_DIR:-}" ]; then
 	trap 'rm -rf "$work"' EXIT
 	(cd "$root" && CGO_ENABLED=0 go build -trimpath -o "$work/tidewire" ./cmd/tidewire)
 	version=$(sed -n 's/^appVersion: //p' tidewire/Chart.yaml)
-	../tools/image "ghcr.io/tidewire/tidewire:$version" "$work/tidewire" /usr/local/bin/tidewire >"$work/image.tar"
+	../tools/image "localhost/tidewire:$version" "$work/tidewire" /usr/local/bin/tidewire >"$work/image.tar"
 	PATH=$work:$PATH ../tools/kubernetes --image "$work/image.tar" "$PWD/test.sh"
 	exit
 fi

@@ -18,4 +18,4 @@ for arch in ${architectures//,/ }; do
 	buildah manifest add --os linux --arch "$arch" "$list" "$id"
 done
 # A tag cannot have the + of a version between two releases.
-buildah manifest push --all "$list" "oci:$layout:ghcr.io/tidewire/tidewire:${version//+/-}"
+buildah manifest push --all "$list" "oci:$layout:localhost/tidewire:${version//+/-}"

@@ -3,6 +3,8 @@
 #	VERSION=0.2.0 docker compose up -d        or podman-compose
 #	tidewire cluster status                   or docker compose exec a tidewire cluster status
 #
+# The image is localhost/tidewire, which `make release` builds. For one in a registry, set IMAGE and PULL_POLICY=missing.
+#
 # The nodes are at 127.0.0.1 of the host, at the ports 7420, 7421 and 7422. PORT_A, PORT_B and PORT_C choose others.
 #
 # Clients connect to the address that a leader advertises, so each address must work both on the host and in the containers. A name below
@@ -16,7 +18,8 @@ x-environment: &environment
   TIDEWIRE_CLUSTER_SECRET: ${SECRET:-only-to-try-it-out}
 
 x-node: &node
-  image: ${IMAGE:-ghcr.io/tidewire/tidewire}:${VERSION:-latest}
+  image: ${IMAGE:-localhost/tidewire}:${VERSION:-latest}
+  pull_policy: ${PULL_POLICY:-never}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

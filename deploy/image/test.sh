@@ -55,6 +55,7 @@ for run in 1 2; do
 done
 cmp "$dir"/release1/*_image.tar "$dir"/release2/*_image.tar || fail "the same source gave two images"
 image=$(podman pull --quiet "oci-archive:$dir/release1/tidewire_0.9.0_image.tar") # as docs/guides/packages.md does
+podman image exists localhost/tidewire:0.9.0 || fail "the image has another name"
 podman tag "$image" localhost/tidewire:test
 [ "$(podman image inspect --format '{{.Architecture}} {{.User}}' "$image")" = "$arch 65532:65532" ] || fail "wrong architecture or user"
 
@@ -88,7 +89,8 @@ grep -c BEGIN "$at/etc/ssl/certs/ca-certificates.crt"
 podman image unmount "$image" >/dev/null
 
 step "three nodes with compose.yaml, used from the host"
-export IMAGE=localhost/tidewire VERSION=test PORT_A=22110 PORT_B=22111 PORT_C=22112
+unset IMAGE PULL_POLICY
+export VERSION=test PORT_A=22110 PORT_B=22111 PORT_C=22112
 compose() { podman-compose --file compose.yaml "$@" >"$dir/log" 2>&1 || { cat "$dir/log"; fail "compose failed"; }; }
 container() { echo "tidewire-$1.localhost"; }
 tidewire() { "$dir/tidewire" "${@:2}" --server "127.0.0.1:$1"; } # tidewire PORT ARGUMENT...

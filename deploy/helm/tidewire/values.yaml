@@ -2,9 +2,9 @@
 replicas: 3
 
 image:
-  repository: ghcr.io/tidewire/tidewire
+  repository: localhost/tidewire
   tag: ""                # default: the chart's appVersion
-  pullPolicy: IfNotPresent
+  pullPolicy: IfNotPresent # localhost/tidewire is never pulled
   pullSecrets: []        # names of secrets
 
 # Settings of the nodes, as in a configuration file (docs/reference/configuration.md). The chart itself sets listen, admin.listen, advertise, data,

@@ -21,6 +21,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | replace "+" "-" }}
 {{- end }}
 
+{{- /* localhost/tidewire is in no registry: a pull would trust whatever listens on the machine */}}
+{{- define "tidewire.pullPolicy" -}}
+{{ eq .Values.image.repository "localhost/tidewire" | ternary "Never" .Values.image.pullPolicy }}
+{{- end }}
+
 {{- define "tidewire.clusterSecret" -}}
 {{ .Values.clusterSecret | default (printf "%s-cluster" (include "tidewire.name" .)) }}
 {{- end }}

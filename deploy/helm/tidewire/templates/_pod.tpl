@@ -56,7 +56,7 @@ topologySpreadConstraints:
 containers:
   - name: tidewire
     image: {{ include "tidewire.image" . }}
-    imagePullPolicy: {{ .Values.image.pullPolicy }}
+    imagePullPolicy: {{ include "tidewire.pullPolicy" . }}
     args: [server, --config, "/etc/tidewire/config/{{ if or $zone.pods (.Values.external).addresses }}$(POD_NAME){{ else }}tidewire{{ end }}.yaml", --advertise, "$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:7420"]
     env:
       - name: POD_NAME

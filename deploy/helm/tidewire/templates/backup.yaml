@@ -35,7 +35,7 @@ spec:
           containers:
             - name: backup
               image: {{ include "tidewire.image" . }}
-              imagePullPolicy: {{ .Values.image.pullPolicy }}
+              imagePullPolicy: {{ include "tidewire.pullPolicy" . }}
               args: {{- concat (list "backup" "create" (required "backup.to: say where the backup goes, for example s3://bucket/prefix" .Values.backup.to) "--server" (printf "%s.%s.svc:7420,%s.%s.svc:7421" $name .Release.Namespace $name .Release.Namespace)) (list "--keep" (toString .Values.backup.keep)) .Values.backup.args | toYaml | nindent 16 }}
               {{- with .Values.backup.secret }}
               envFrom: [{secretRef: {name: {{ . }}}}]
