@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -43,8 +43,8 @@ tools: ## install the programs that test-system needs; needs root
 SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/frontend/native ./broker/internal/replica
 SLOW += ./broker/internal/frontend/natsport ./broker/internal/frontend/records ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
-unit: build ## run the Go tests without a build tag, which include the short end-to-end tests
-	$(GOTEST) -vet=off -p 4 -timeout 20m ./test $(SLOW) ./...
+unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
+	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test $(SLOW) ./...
 	cd bench/peers && $(GO) test -vet=off ./...
 
 SYSTEM_TAGS := faults,python,long
@@ -74,6 +74,9 @@ sim-crashes: ## crash a node at every disk step of a start, a join, a replacemen
 sim-planted: ## check that the simulator finds three planted faults
 	@$(GO) run ./broker/internal/sim/run -planted
 
+series: ## check the forecasts and the detector of unusual traffic against real series: make series TIDEWIRE_SERIES=/absolute/path
+	$(GO) test -count 1 -vet=off -tags series -v -run '^Test(Real|HeldOut)' ./forecast ./broker/internal/unusual
+
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
@@ -95,11 +98,13 @@ race-packages:
 race-nodes:
 	$(GOTEST) -vet=off -race -tags long -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
 
+LINT_TAGS := $(SYSTEM_TAGS),nightly,sim,series,curl
+
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
-	$(GO) vet -tags $(SYSTEM_TAGS),nightly,sim ./...
+	$(GO) vet -tags $(LINT_TAGS) ./...
 	$(GO) build -o build/staticcheck honnef.co/go/tools/cmd/staticcheck
-	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(SYSTEM_TAGS),nightly,sim ./...
+	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(LINT_TAGS) ./...
 	cd bench/peers && $(GO) vet -tags faults ./... && GOGC=400 GOMEMLIMIT=3GiB ../../build/staticcheck -tags faults ./...
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)

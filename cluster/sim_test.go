@@ -5,6 +5,7 @@ package cluster
 import (
 	"flag"
 	"fmt"
+	"os"
 	"reflect"
 	"testing"
 	"time"
@@ -32,7 +33,11 @@ func TestSimulation(t *testing.T) {
 	if *simSeeds > 0 {
 		first, seeds, lasts, faultsEvery = *simFirst, *simSeeds, time.Duration(*simDays)*simDay, 0
 	}
-	series, kinds, ran := realSeries(t), map[Kind]int{}, 0
+	var series [][]float64 // without them, the loads are generated
+	if os.Getenv("TIDEWIRE_SERIES") != "" {
+		series = realSeries(t)
+	}
+	kinds, ran := map[Kind]int{}, 0
 	var total time.Duration
 	for seed := first; seed < first+uint64(seeds); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

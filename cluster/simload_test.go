@@ -5,13 +5,13 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/testenv"
 )
 
 const (
@@ -78,17 +78,9 @@ func generatedSeries(rng *rand.Rand, slots int) []float64 {
 	return y
 }
 
-// realSeries returns the half-hour means of the series in the directory that TIDEWIRE_SERIES names, or nil. The project does not contain them.
+// realSeries returns the half-hour means of the series.
 func realSeries(t *testing.T) (all [][]float64) {
-	dir := os.Getenv("TIDEWIRE_SERIES")
-	if dir == "" {
-		return nil
-	}
-	names, _ := filepath.Glob(filepath.Join(dir, "*.csv"))
-	if len(names) == 0 {
-		t.Fatalf("TIDEWIRE_SERIES names %s, which has no series", dir)
-	}
-	for _, name := range names {
+	for _, name := range testenv.SeriesFiles(t) {
 		all = append(all, readSeries(t, name))
 	}
 	return all

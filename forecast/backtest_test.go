@@ -1,4 +1,4 @@
-//go:build !race
+//go:build series && !race
 
 package forecast
 
@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/testenv"
 )
 
 // readSeries reads a file of the Numenta Anomaly Benchmark as the means of each step.
@@ -49,61 +51,24 @@ func readSeries(t *testing.T, name string, step time.Duration) []float64 {
 	return y
 }
 
-// realSeries returns the series in the directory that TIDEWIRE_SERIES names. The project does not contain them.
+// realSeries returns the series by the names of their files.
 func realSeries(t *testing.T, step time.Duration) map[string][]float64 {
 	all := make(map[string][]float64)
-	names, _ := filepath.Glob(filepath.Join(os.Getenv("TIDEWIRE_SERIES"), "*.csv"))
-	if os.Getenv("TIDEWIRE_SERIES") == "" {
-		names = nil
-	}
-	for _, name := range names {
+	for _, name := range testenv.SeriesFiles(t) {
 		all[filepath.Base(name)] = readSeries(t, name, step)
 	}
 	return all
 }
 
-// score is the error of forecasts relative to "the same as yesterday", and how many values their ranges covered.
-type score struct{ short, long, in, all float64 }
-
-func backTest(y []float64, ranges bool) (s score) {
-	var mine, theirs [2]float64
-	var in, all float64
-	learn(y, week, func(l *learner, n int, p *past) {
-		if n < week || n+Horizon > len(y) {
-			return
-		}
-		for h := range Horizon {
-			v := l.y[n+h]
-			a, b := math.Abs(v-p.mix[h]), math.Abs(v-l.y[n+h-day])
-			mine[1], theirs[1] = mine[1]+a, theirs[1]+b
-			if h < 4 {
-				mine[0], theirs[0] = mine[0]+a, theirs[0]+b
-			}
-		}
-		if !ranges || n%(every*4) != 0 || len(l.resid[0]) < enough {
-			return
-		}
-		f := l.forecast(n, p)
-		for h := range Horizon {
-			if v := l.y[n+h]; v >= f.Low[h] && v <= f.High[h] {
-				in++
-			}
-			all++
-		}
-	})
-	return score{mine[0] / theirs[0], mine[1] / theirs[1], in, all}
-}
-
 // The forecasts are as good on real series as the guide says.
 func TestRealSeries(t *testing.T) {
 	series := realSeries(t, Slot)
-	if len(series) == 0 {
-		t.Log("TIDEWIRE_SERIES names no directory with series: nothing to compare")
-		return
-	}
 	var short, long, in, all, better float64
 	for name, y := range series {
 		s := backTest(y, true)
+		if math.IsNaN(s.long) {
+			t.Fatalf("%s is too short for a forecast", name)
+		}
 		t.Logf("%-45s 2 h %.2f, 24 h %.2f, in range %.0f%%", name, s.short, s.long, 100*s.in/s.all)
 		short, long, in, all = short+math.Log(s.short), long+math.Log(s.long), in+s.in, all+s.all
 		if s.long < 1 {
@@ -167,6 +132,9 @@ func TestRealPresent(t *testing.T) {
 				}
 			}
 		}
+	}
+	if len(ranges) == 0 {
+		t.Fatal("the series are too short for a forecast")
 	}
 	for known, r := range ranges {
 		sums, halves := r.sums/r.days, r.halves/r.days/Horizon
@@ -294,8 +262,8 @@ func TestRealDisks(t *testing.T) {
 			weeks += float64(len(one)) * every / week
 		}
 	}
-	if weeks == 0 {
-		return // TestRealSeries says why
+	if len(mine.hours) == 0 {
+		t.Fatal("the series are too short to fill a disk")
 	}
 	report := func(name string, w *warnings) (lead, missed, wrong float64) {
 		for _, h := range w.hours {
@@ -311,15 +279,5 @@ func TestRealDisks(t *testing.T) {
 	report("predict_linear", &linear)
 	if lead < 18 || missed > .065 || wrong > .59 {
 		t.Error("worse than measured before")
-	}
-}
-
-func BenchmarkLearn(b *testing.B) {
-	y := make([]float64, 8*week)
-	for i := range y {
-		y[i] = 1000 + 500*math.Sin(float64(i)/day*2*math.Pi) + float64(i*7919%100)
-	}
-	for b.Loop() {
-		Learn(y)
 	}
 }

@@ -165,3 +165,45 @@ func TestLongGap(t *testing.T) {
 		t.Error("sure after six days without rates")
 	}
 }
+
+func BenchmarkLearn(b *testing.B) {
+	y := make([]float64, 8*week)
+	for i := range y {
+		y[i] = 1000 + 500*math.Sin(float64(i)/day*2*math.Pi) + float64(i*7919%100)
+	}
+	for b.Loop() {
+		Learn(y)
+	}
+}
+
+// score is the error of forecasts relative to "the same as yesterday", and how many values their ranges covered.
+type score struct{ short, long, in, all float64 }
+
+func backTest(y []float64, ranges bool) (s score) {
+	var mine, theirs [2]float64
+	var in, all float64
+	learn(y, week, func(l *learner, n int, p *past) {
+		if n < week || n+Horizon > len(y) {
+			return
+		}
+		for h := range Horizon {
+			v := l.y[n+h]
+			a, b := math.Abs(v-p.mix[h]), math.Abs(v-l.y[n+h-day])
+			mine[1], theirs[1] = mine[1]+a, theirs[1]+b
+			if h < 4 {
+				mine[0], theirs[0] = mine[0]+a, theirs[0]+b
+			}
+		}
+		if !ranges || n%(every*4) != 0 || len(l.resid[0]) < enough {
+			return
+		}
+		f := l.forecast(n, p)
+		for h := range Horizon {
+			if v := l.y[n+h]; v >= f.Low[h] && v <= f.High[h] {
+				in++
+			}
+			all++
+		}
+	})
+	return score{mine[0] / theirs[0], mine[1] / theirs[1], in, all}
+}

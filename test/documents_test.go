@@ -18,6 +18,9 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
+// withCurl adds the pages that use curl to TestDocuments. The build tag curl sets it.
+var withCurl bool
+
 // TestDocuments runs the commands in README.md and in every page under docs/, from the top. A command is a line that begins with "$ ", in an
 // indented block or in a block fenced as console. In a console block, the lines below a command are its output: they must appear in that order,
 // and … stands for any text.
@@ -58,16 +61,14 @@ func TestDocuments(t *testing.T) {
 				}
 			}
 		}
-		if len(steps) > 0 {
+		needsCurl := slices.ContainsFunc(steps, func(s step) bool { return strings.Contains(s.command, "curl ") })
+		if len(steps) > 0 && (withCurl || !needsCurl) {
 			t.Run(page, func(t *testing.T) { runPage(t, root, steps, text) })
 		}
 	}
 }
 
 func runPage(t *testing.T, root string, steps []step, text []byte) {
-	if _, err := exec.LookPath("curl"); err != nil && slices.ContainsFunc(steps, func(s step) bool { return strings.Contains(s.command, "curl ") }) {
-		t.Skip("the page needs curl, which make test-system installs")
-	}
 	demo := filepath.Join(harness.Dir(t), "text")
 	if err := os.WriteFile(demo, text, 0o600); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,5 @@
-// Package testenv keeps a developer's settings away from the nodes and commands that tests start.
+// Package testenv keeps a developer's settings away from the nodes and commands that tests start, and finds
+// test data that are not in the repository.
 package testenv
 
 import (

@@ -1,13 +1,11 @@
-//go:build !race
+//go:build series
 
 package unusual
 
 import (
-	"flag"
 	"fmt"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,9 +13,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/testenv"
 )
-
-var tune = flag.Bool("tune", false, "search the parameters of all detectors on the tuning series")
 
 const (
 	tuning, heldOut = 0, 1 // the files alternate, in the order of their names
@@ -28,14 +25,9 @@ const (
 	eventEvery = 17*hourSteps + 1 // so that events begin at all times of day
 )
 
-// realSeries returns half of the series in the directory that TIDEWIRE_SERIES names. The project does not contain them.
+// realSeries returns half of the series.
 func realSeries(t *testing.T, half int) (all []*trace) {
-	dir := os.Getenv("TIDEWIRE_SERIES")
-	if dir == "" {
-		t.Log("TIDEWIRE_SERIES names no directory with series: nothing to compare")
-		return nil
-	}
-	names, _ := filepath.Glob(filepath.Join(dir, "*.csv"))
+	names := testenv.SeriesFiles(t)
 	for i := half; i < len(names); i += 2 {
 		text, err := os.ReadFile(names[i])
 		if err != nil {
@@ -57,11 +49,17 @@ func realSeries(t *testing.T, half int) (all []*trace) {
 				steps = append(steps, v)
 			}
 		}
+		if len(steps) < learning+daySteps {
+			t.Fatalf("%s has less than eight days", names[i])
+		}
 		scale := meanRate / mean(steps[:learning])
 		for j := range steps {
 			steps[j] *= scale
 		}
 		all = append(all, traceOf(steps))
+	}
+	if len(all) == 0 {
+		t.Fatal("the test needs at least two series")
 	}
 	return all
 }
@@ -158,9 +156,6 @@ func measure(series []*trace, events []event, alarm detector) (s score) {
 // TestTune prints for each detector the parameters with the least cost at up to 0.5 false alarms a month. If there are
 // none, it prints those with the fewest false alarms.
 func TestTune(t *testing.T) {
-	if !*tune {
-		return
-	}
 	series := realSeries(t, tuning)
 	type key struct {
 		base  *trace
@@ -218,9 +213,6 @@ func TestTune(t *testing.T) {
 // TestHeldOut measures the figures of docs/guides/unusual-traffic.md, with the parameters from TestTune.
 func TestHeldOut(t *testing.T) {
 	series := realSeries(t, heldOut)
-	if len(series) == 0 {
-		return
-	}
 	for _, c := range []struct {
 		flood            bool
 		detected, alarms float64

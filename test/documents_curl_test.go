@@ -1,0 +1,5 @@
+//go:build curl
+
+package test
+
+func init() { withCurl = true }
