@@ -52,6 +52,9 @@ type Consumer struct {
 // reading continues where the members of the consumer were. The filter belongs to the consumer. It can only change
 // while no other application uses the consumer, and Consumer.Changed tells of that.
 //
+// Only this call declares the consumer. If it is removed or gets another filter while the member is disconnected, the
+// iteration ends with ErrFenced or ErrConsumerExists. If it has expired, the member creates it again and skips nothing.
+//
 // A record counts as processed when the loop over All asks for the next one. The client commits processed records by
 // itself, within a fifth of a second and when the application calls Close. So an application that crashes repeats a few
 // records and misses none. With ManualCommit, only CommitRecords and CommitAll commit.

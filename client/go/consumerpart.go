@@ -115,7 +115,7 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
 		p.known, p.owned, p.fenced = true, true, false
 		p.received, _ = p.progressLocked()
-		p.asked, p.committed = o.Offset, o.Offset
+		p.asked, p.committed, p.floor = o.Offset, o.Offset, o.Offset
 		p.expiry = nil
 		p.commitLocked()
 		p.m.changedLocked()
@@ -164,6 +164,7 @@ func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, erro
 func (p *consumerPart) settled(_ *memberSession, count uint64) {
 	n := count - p.answered
 	p.committed = max(p.committed, p.commits[n-1])
+	p.floor = p.committed
 	p.commits, p.answered = p.commits[n:], count
 }
 

@@ -53,6 +53,8 @@ type member struct {
 	done    chan struct{} // closed with err
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
+	stored wire.ConsumerConfig // as a leader has last told it; until then, as declared
+
 	reconfigured string // how joining has last changed the consumer, in the words of the node
 	undecided    string // why a leader could not tell whether it may make the consumer
 }
@@ -79,6 +81,7 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 		held:    held{link.MemoryOf(ctx)},
 		joinAll: cfg.joinAll,
 		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
+		stored:  cfg.settings,
 		parts:   make(map[partitionKey]*memberPart),
 		wake:    make(chan struct{}, 1),
 		done:    make(chan struct{}),
@@ -260,6 +263,9 @@ func (m *member) joinNew(top *wire.Topology, start wire.Start) {
 			key := partitionKey{info.ID, uint32(n)}
 			if m.err == nil && m.parts[key] == nil {
 				p := &memberPart{m: m, stream: st, number: key.partition, start: start}
+				if m.begun && m.joined {
+					p.join = wire.JoinAdded
+				}
 				p.kind = m.newPart(p)
 				m.parts[key] = p
 				p.openLocked("", 0)

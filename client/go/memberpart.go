@@ -19,7 +19,9 @@ type memberPart struct {
 	// Guarded by member.mu.
 	session *memberSession // nil: none at present
 	opening bool
-	gone    bool // the partition does not exist any more
+	gone    bool      // the partition does not exist any more
+	join    wire.Join // of the next CONSUME
+	floor   uint64    // the committed offset, as a leader has last told it
 }
 
 func (p *memberPart) id() PartitionID { return PartitionID{p.stream.name, p.number} }
@@ -35,6 +37,27 @@ type partKind interface {
 	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the application knows of lost records
 	left(s *memberSession, fenced bool)                         // the session has ended
 	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
+}
+
+// consumeLocked returns the CONSUME for a node with these features. A member declares its consumer only once, because an
+// operator or a newer application may have changed or removed it since.
+func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.Consume {
+	m, q := p.m, p.m.ask
+	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, credit
+	if p.join != wire.JoinDeclare {
+		q.Config, q.Keep = m.stored, m.stored.Unset()
+		if features&wire.FeatureRejoin != 0 {
+			q.Join, q.Committed = p.join, p.floor
+		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
+			q.Config, q.Keep = wire.ConsumerConfig{}, new(wire.ConsumerConfig).Unset()
+		}
+		q.Config.Kind, q.Config.Filters = m.ask.Config.Kind, m.ask.Config.Filters
+	}
+	if features&wire.FeatureSettings == 0 {
+		q.Keep = 0
+	}
+	p.kind.ask(&q)
+	return q
 }
 
 // openLocked begins to open a session with the leader.

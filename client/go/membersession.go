@@ -66,12 +66,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 	s.live = true
 	p.session = s
-	q := m.ask
-	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, uint64(s.granted)
-	if cn.welcome.Features&wire.FeatureSettings == 0 {
-		q.Keep = 0
-	}
-	p.kind.ask(&q)
+	q := p.consumeLocked(cn.welcome.Features, uint64(s.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
 	cn.out.writeNow()
@@ -97,7 +92,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		}
 		return s.errorLocked(&e)
 	case f.Op == wire.OpOK && !s.ready:
-		s.ready = true
+		s.ready, s.p.join = true, wire.JoinAgain
 		if s.live {
 			m.joined = true
 			_, at := s.p.stream.placeOf(s.p.number)
@@ -122,6 +117,13 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			return err
 		}
 		s.p.kind.(*queuePart).adoptLocked(settings)
+		return nil
+	case f.Op == wire.OpStored:
+		var stored wire.Stored
+		if err := stored.Decode(f.Body); err != nil || !s.live {
+			return err
+		}
+		m.stored, s.p.floor = stored.Config, stored.Committed
 		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled

@@ -77,7 +77,7 @@ type queuePart struct {
 // AckWait, MaxDeliveries, Backoff, DeadLetter and ExpireAfter change the stored settings of the queue, for all workers,
 // and Queue.Changed tells of that. The queue keeps the settings that a worker leaves out. An option with a zero value
 // restores the default, but if all given values are zero, nothing changes. The filter can only change while no other
-// worker uses the queue.
+// worker uses the queue. Only this call changes the queue: a reconnect does not, see Client.Consumer.
 //
 //	q, err := c.Queue(ctx, "workers", "jobs.>")
 //	defer q.Close()

@@ -56,6 +56,9 @@ type (
 	}
 	consumeBody     struct{ Consume }
 	consumeKeepBody struct{ consumeBody }
+	consumeJoinBody struct{ consumeBody }
+	storedBody      struct{ Stored }
+	pollBody        struct{ Poll }
 	settingsBody    struct{ Settings }
 	settledBody     struct{ Settled }
 	ownershipBody   struct{ Ownership }
@@ -92,6 +95,9 @@ func (b *consumedBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.A
 func (b *consumedBody) Decode(p []byte) error                       { return b.Consumed.DecodeVersion(p, b.version) }
 func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *consumeKeepBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 1) }
+func (b *consumeJoinBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 2) }
+func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *settingsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *settledBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *ownershipBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr) }
@@ -274,7 +280,14 @@ func newBody(op Op, version uint8) body {
 		if version == 1 {
 			return new(consumeKeepBody)
 		}
+		if version == 2 {
+			return new(consumeJoinBody)
+		}
 		return new(consumeBody)
+	case OpStored:
+		return new(storedBody)
+	case OpPoll:
+		return new(pollBody)
 	case OpSettings:
 		return new(settingsBody)
 	case OpDeliver:

@@ -79,6 +79,10 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 // If Keep is set, the body has version 1 (FeatureSettings). Then this field follows:
 //
 //	Keep u8
+//
+// If Join is set, the body has version 2 (FeatureRejoin). Then these fields follow instead:
+//
+//	Join u8 | Committed uvarint
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -92,12 +96,20 @@ type Consume struct {
 	MaxInFlight uint32
 	// Keep names the settings that an existing consumer keeps. They are zero in Config.
 	Keep SettingBits
+
+	Join Join
+	// Committed is the last committed offset that the member knows, with JoinAgain; otherwise 0. An expired consumer
+	// continues there at the latest.
+	Committed uint64
 }
 
 // AppendTo appends a CONSUME frame.
 func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)
-	if c.Keep != 0 {
+	switch {
+	case c.Join != JoinDeclare:
+		version = 2
+	case c.Keep != 0:
 		version = 1
 	}
 	dst, at := beginVersion(dst, OpConsume, version, 0, corr)
@@ -107,8 +119,11 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	dst = c.Start.append(c.Config.append(dst))
 	dst = binary.AppendUvarint(dst, c.Credit)
 	dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
-	if dst = appendMs(dst, c.Session); version > 0 {
+	switch dst = appendMs(dst, c.Session); version {
+	case 1:
 		dst = append(dst, byte(c.Keep))
+	case 2:
+		dst = binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed)
 	}
 	return end(dst, at)
 }
@@ -116,7 +131,7 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a CONSUME of version 0.
 func (c *Consume) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a CONSUME of the given version, 0 or 1.
+// DecodeVersion decodes the body of a CONSUME of the given version, 0 to 2.
 func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "CONSUME", b: body}
 	c.Stream = d.uvarint("stream")
@@ -128,12 +143,20 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	c.Credit = d.uvarint("credit")
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
-	if c.Keep = 0; version > 0 {
+	c.Keep, c.Join, c.Committed = 0, JoinDeclare, 0
+	switch version {
+	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
+	case 2:
+		c.Join, c.Committed = Join(d.u8("join")), d.uvarint("committed")
 	}
 	switch {
 	case d.err != nil:
-	case version > 0 && (c.Keep == 0 || c.Keep&^c.Config.Unset() != 0):
+	case version == 2 && c.Join != JoinAgain && c.Join != JoinAdded:
+		d.fail("join %d is undefined", c.Join)
+	case c.Join != JoinAgain && c.Committed != 0:
+		d.fail("committed %d, but join %d takes none", c.Committed, c.Join)
+	case version == 1 && (c.Keep == 0 || c.Keep&^c.Config.Unset() != 0):
 		d.fail("keep %#x: it must name settings, and only those that are zero", uint8(c.Keep))
 	case c.Consumer == "" || c.Member == "":
 		d.fail("consumer %q, member %q: both need a name", c.Consumer, c.Member)

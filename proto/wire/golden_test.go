@@ -191,6 +191,12 @@ var vectors = []vector{
 		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
 		MaxInFlight: 1, Keep: SettingAckWait | SettingBackoff | SettingDeadLetter | SettingExpire,
 	}}}},
+	{"consume_again", OpConsume, 6, &consumeJoinBody{consumeBody{Consume{
+		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
+		MaxInFlight: 1, Join: JoinAgain, Committed: 41,
+	}}}},
+	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41}}},
+	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
 	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},
 	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},
@@ -225,6 +231,8 @@ func (v vector) version() uint8 {
 		return b.version
 	case *creditBody:
 		return b.version
+	case *consumeJoinBody:
+		return 2
 	case *createLatestBody, *consumeKeepBody:
 		return 1
 	}

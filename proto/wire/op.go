@@ -40,6 +40,8 @@ const (
 	OpSettings Op = 58 // to client: the stored settings of a queue; needs FeatureSettings
 	OpLag      Op = 59 // to node: a member asks for the lag of its consumer; this and the next need FeatureLag
 	OpBacklog  Op = 60 // to client: answers LAG
+	OpStored   Op = 61 // to client: the consumer as the partition stores it; needs FeatureRejoin
+	OpPoll     Op = 62 // both: the queue has sent all records that are ready; needs FeaturePoll
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -50,7 +52,7 @@ var opNames = [256]string{
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
-	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpRaft: "RAFT",
+	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL", OpRaft: "RAFT",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -121,6 +121,8 @@ func TestBodiesRefuse(t *testing.T) {
 		"consume with ack wait":      {OpConsume, consumeWith(func(c *Consume) { c.Config.AckWait = time.Second })},
 		"consume with in flight":     {OpConsume, consumeWith(func(c *Consume) { c.MaxInFlight = 1 })},
 		"consume long backoff":       {OpConsume, consumeWith(func(c *Consume) { c.Config.Backoff = make([]time.Duration, MaxBackoff+1) })},
+		"consume join 3":             {OpConsume, consumeWith(func(c *Consume) { c.Join = 3 })},
+		"consume added, committed":   {OpConsume, consumeWith(func(c *Consume) { c.Join, c.Committed = JoinAdded, 1 })},
 		"consume keeps bit 32":       {OpConsume, consumeWith(func(c *Consume) { c.Keep = 32 })},
 		"consume keeps and sets":     {OpConsume, consumeWith(func(c *Consume) { c.Keep, c.Config.Expire = SettingExpire, time.Hour })},
 		"settings without ack wait":  {OpSettings, &settingsBody{}},

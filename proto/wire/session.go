@@ -66,6 +66,10 @@ const (
 	FeatureLag Features = 524288
 	// FeatureCompacted tells a client which streams are compacted: StreamCompacted.
 	FeatureCompacted Features = 1048576
+	// FeatureRejoin lets a member join without changing its consumer: version 2 of CONSUME, and STORED.
+	FeatureRejoin Features = 2097152
+	// FeaturePoll lets a worker learn that its queue has sent it all records that are ready: POLL.
+	FeaturePoll Features = 4194304
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

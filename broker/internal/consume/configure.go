@@ -1,7 +1,9 @@
 package consume
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,6 +43,9 @@ func (p *joinPlan) ready() bool { return p.exists && p.changes == "" }
 // Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before Join.
 func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
 	p, err := a.plan(q, who, nil)
+	if _, refused := errors.AsType[rejoinError](err); refused { // only a confirmed leader may end a running member
+		return false, nil
+	}
 	return p.ready(), err
 }
 
@@ -48,6 +53,9 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 // to change a consumer that exists, changed says how, in words. It must not be called on a loop.
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
+	if q.Join != wire.JoinDeclare && a.part.Confirm(ctx) != nil {
+		return "", a.part.NotLeader()
+	}
 	p, err := a.plan(q, who, nil)
 	var elsewhere []State
 	var since int64
@@ -106,7 +114,18 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 	needsStart := who.Intent == scope.ToComplete && !a.empty()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
+	st, c := a.part.Stream(), a.state.Consumer(q.Consumer)
+	var has *wire.ConsumerConfig
+	if p.config, p.exists = q.Config, c != nil; p.exists {
+		has = &c.Config
+	} else if len(elsewhere) > 0 {
+		has = &elsewhere[0].Config
+	}
+	if q.Join != wire.JoinDeclare && has != nil { // a join without settings keeps them all
+		q = new(*q)
+		q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
+	}
+	dead := q.Config.DeadLetter
 	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
@@ -118,11 +137,8 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 			return p, err
 		}
 	}
-	var has *wire.ConsumerConfig
-	if p.config, p.exists = q.Config, c != nil; p.exists {
-		has = &c.Config
-	} else if len(elsewhere) > 0 {
-		has = &elsewhere[0].Config
+	if err := checkRejoin(q, has, p.exists); err != nil {
+		return p, rejoinError{err}
 	}
 	if has != nil {
 		p.config = merged(q, has, who.keptSettings(q))
@@ -146,7 +162,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
 		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
 	case c != nil && c.Config.DeadLetter == p.config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
-	case dead != "" && a.consumers.Catalog.State().StreamOf(dead) == nil:
+	case dead != "" && q.Join == wire.JoinDeclare && a.consumers.Catalog.State().StreamOf(dead) == nil:
 		err = &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
@@ -160,6 +176,26 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 		err = checkLetterLoop(&p.config)
 	}
 	return p, err
+}
+
+// rejoinError says that a running member cannot continue.
+type rejoinError struct{ error }
+
+func (e rejoinError) Unwrap() error { return e.error }
+
+// checkRejoin returns an error if a running member could join only by undoing a change or a removal. has is nil if no
+// partition is known to have the consumer, and exists says that this one has it.
+func checkRejoin(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error {
+	switch {
+	case q.Join == wire.JoinAgain && !exists && cmp.Or(has, &q.Config).Expire == 0:
+		return &wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf(
+			"consumer %q was removed while this member was away: restart the application to create it again", q.Consumer)}
+	case q.Join != wire.JoinDeclare && has != nil && (has.Kind != q.Config.Kind || !slices.Equal(has.Filters, q.Config.Filters)):
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"consumer %q has changed since this member joined, and is %s with the filter %q: restart the application with that",
+			q.Consumer, kindNames[has.Kind], has.Filters)}
+	}
+	return nil
 }
 
 // empty reports whether the partition has no records.

@@ -28,11 +28,13 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
+	again := q.Join == wire.JoinAgain // the partitions in which it has not expired may have newer settings than the member
+	asksHere := again || moves(q.Start)
 	found, _, _, _ = cs.askEveryone(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})
-		return len(others) == 0 && !(moves(q.Start) && slices.ContainsFunc(here.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] }))
+		return len(others) == 0 && !(asksHere && slices.ContainsFunc(here.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] }))
 	})
 	for i := range found {
 		if found[i].StreamID == here.ID {
@@ -40,7 +42,7 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 		}
 	}
 	found = slices.DeleteFunc(found, func(c State) bool {
-		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
+		return c.Stream.ID == here.ID && !again || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
 	})
 	slices.SortFunc(found, func(a, b State) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
 	if i := slices.IndexFunc(found, func(c State) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
@@ -49,7 +51,8 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new, or that it is paused.
-	inherits := q.Config.Kind == wire.KindQueue && who.keptSettings(q) != 0 || q.Start.From != wire.FromFirst ||
+	keeps := q.Join != wire.JoinDeclare || who.keptSettings(q) != 0
+	inherits := q.Config.Kind == wire.KindQueue && keeps || q.Start.From != wire.FromFirst ||
 		cs.Catalog.State().Uses(cluster.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {

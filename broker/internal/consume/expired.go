@@ -33,13 +33,12 @@ func (all *expiredConsumers) forget(name string) {
 
 func (a *Partition) noteExpiredLocked(c *consumers.Consumer) {
 	a.expired.forget(c.Name)
-	if since := cmp.Or(c.Since, a.madeFor[c.Name].since); since != 0 {
-		a.expired = append(a.expired[max(0, len(a.expired)+1-mostExpired):], expiredConsumer{c.Name, since, c.Config.Expire, c.Floor})
-	}
+	since := cmp.Or(c.Since, a.madeFor[c.Name].since)
+	a.expired = append(a.expired[max(0, len(a.expired)+1-mostExpired):], expiredConsumer{c.Name, since, c.Config.Expire, c.Floor})
 }
 
-// expiredHere reports whether the consumer of q has expired here, and still exists in another partition. first is its
-// Since there, or 0 if only the other streams in elsewhere can tell.
+// expiredHere reports whether the consumer of q has expired here, and still exists in another partition or for its
+// member. first is its Since there, or 0 if only the other streams in elsewhere can tell.
 //
 // The Since of one consumer differs slightly between partitions that were joined at once. That of a new consumer with the
 // same name is later by at least the expiry, unless it starts at a time in the past.
@@ -50,6 +49,9 @@ func (a *Partition) expiredHere(q *wire.Consume, first int64, elsewhere []State)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, e := range a.expired {
+		if e.name == q.Consumer && q.Join == wire.JoinAgain {
+			return e, true
+		}
 		if e.name == q.Consumer && first != 0 && q.Start.From != wire.FromTime {
 			return e, max(first-e.since, e.since-first) < e.expiry.Milliseconds()
 		}

@@ -59,9 +59,10 @@ type Member struct {
 	had      uint64 // with positions: before it joined again, it may have got the records below this offset
 	settling bool   // it stands in Partition.settling
 	worker   consumers.Worker
-	budget   int64 // credit of a queue's worker, less the frames that are on their way to the client
-	posted   int   // bytes of the frames that are on their way to the client
-	parked   bool  // its client has to read first
+	budget   int64  // credit of a queue's worker, less the frames that are on their way to the client
+	posted   int    // bytes of the frames that are on their way to the client
+	parked   bool   // its client has to read first
+	polled   func() // see Poll; nil: none
 }
 
 // Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the
@@ -116,6 +117,23 @@ func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
 	c := &m.group.consumer.Config
 	m.worker.ReportsAll = c.MaxDeliveries > 0
 	return wire.Settings{AckWait: cmp.Or(c.AckWait, consumers.DefaultAckWait), MaxDeliveries: c.MaxDeliveries}, true
+}
+
+// Stored returns the member's consumer as the partition stores it.
+func (m *Member) Stored() *wire.Stored {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	return &wire.Stored{Config: m.group.consumer.Config, Committed: m.group.consumer.Floor}
+}
+
+// Poll calls done, with Partition.mu, when the queue has delivered all that it can. It replaces an earlier Poll.
+func (m *Member) Poll(done func()) {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	if !m.gone && m.group.queue != nil {
+		m.polled = done
+		m.group.pumpLocked()
+	}
 }
 
 // Leave ends the member. lost: its connection has ended, or it was silent for too long.

@@ -148,6 +148,12 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		}
 		break
 	}
+	for _, m := range g.members {
+		if m.polled != nil {
+			m.polled()
+			m.polled = nil
+		}
+	}
 	g.pumping = false
 	return 0, false
 }

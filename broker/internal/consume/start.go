@@ -68,7 +68,10 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (a
 		at, err = a.part.Resolve(wire.Start{From: wire.FromFirst})
 		return at, 0, err
 	}
-	if at, err = a.part.Resolve(q.Start); err != nil || first == 0 || first >= since {
+	if at, err = a.part.Resolve(q.Start); q.Join == wire.JoinAgain { // its start would skip what came while it was away
+		at = min(at, q.Committed)
+	}
+	if err != nil || first == 0 || first >= since {
 		return at, since, err
 	}
 	then, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: uint64(first)})

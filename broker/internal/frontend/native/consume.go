@@ -107,12 +107,15 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	return nil
 }
 
-// sendSettings tells a worker the settings of its queue.
+// sendSettings tells a member the settings of its consumer.
 func (m *consumption) sendSettings() {
 	if s := m.session; s.features&wire.FeatureSettings != 0 {
 		if settings, ok := m.member.AdoptSettings(); ok {
 			s.out = settings.AppendTo(s.output(), m.corr)
 		}
+	}
+	if s := m.session; s.features&wire.FeatureRejoin != 0 {
+		s.out = m.member.Stored().AppendTo(s.output(), m.corr)
 	}
 }
 
@@ -210,6 +213,19 @@ func (s *session) consumed(f wire.Frame) error {
 	s.loop.shared = false
 	if err != nil {
 		s.refuse(f.Corr, err)
+	}
+	return nil
+}
+
+// poll serves POLL.
+func (s *session) poll(f wire.Frame) error {
+	s.costly = true
+	var p wire.Poll
+	if err := p.Decode(f.Body); err != nil {
+		return err
+	}
+	if m, ok := s.conversations[f.Corr].(*consumption); ok { // otherwise it has ended meanwhile
+		m.member.Poll(func() { m.post(func() { s.out = p.AppendTo(s.output(), m.corr) }) })
 	}
 	return nil
 }

@@ -228,7 +228,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted)
+		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -271,7 +271,8 @@ func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas 
 // knowsVersion reports whether the client may send this frame with a Version above 0.
 func (s *session) knowsVersion(f wire.Frame) bool {
 	if f.Version != 1 {
-		needs := map[wire.Op]wire.Features{wire.OpFetch: wire.FeatureLatest, wire.OpPublish: wire.FeatureKeys, wire.OpCredit: wire.FeatureDemand}[f.Op]
+		needs := map[wire.Op]wire.Features{wire.OpFetch: wire.FeatureLatest, wire.OpPublish: wire.FeatureKeys, wire.OpCredit: wire.FeatureDemand,
+			wire.OpConsume: wire.FeatureRejoin}[f.Op]
 		if f.Op == wire.OpFetch && f.Version > 2 {
 			return s.features&map[uint8]wire.Features{3: wire.FeatureNewest, 4: wire.FeatureHistory}[f.Version] != 0
 		}
@@ -332,6 +333,8 @@ func (s *session) frame(f wire.Frame) error {
 		return s.request(f)
 	case wire.OpConsumed:
 		return s.consumed(f)
+	case wire.OpPoll:
+		return s.poll(f)
 	case wire.OpOwner:
 		return s.ownership(f)
 	}

@@ -1,0 +1,34 @@
+package wire
+
+import "encoding/binary"
+
+// Join says what a CONSUME may do to its consumer. Only JoinDeclare changes one that exists.
+type Join uint8
+
+// These are the joins of version 1.
+const (
+	JoinDeclare Join = 0 // the member starts: it creates the consumer, or changes it
+	JoinAgain   Join = 1 // the member was in this partition before: it creates the consumer only if that can have expired
+	JoinAdded   Join = 2 // the partition is newer than the member: it gets the consumer if it lacks it
+)
+
+// Stored is the body of STORED: what a member needs for its later joins. It follows the OK of CONSUME, and each change.
+//
+//	ConsumerConfig | Committed uvarint
+type Stored struct {
+	Config    ConsumerConfig
+	Committed uint64 // all records below this offset are committed or acked
+}
+
+// AppendTo appends a STORED frame; corr is the member.
+func (s *Stored) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpStored, 0, corr)
+	return end(binary.AppendUvarint(s.Config.append(dst), s.Committed), at)
+}
+
+// Decode decodes the body of a STORED.
+func (s *Stored) Decode(body []byte) error {
+	d := decoder{what: "STORED", b: body}
+	s.Config, s.Committed = d.consumerConfig(), d.uvarint("committed")
+	return d.done()
+}
