@@ -205,7 +205,8 @@ func (c *Client) Server() Server {
 
 // Close waits until all records are acknowledged, but at most for the close timeout (WithCloseTimeout). Then it ends
 // all subscriptions and disconnects. Records that are still unacknowledged fail with ErrClosed. If such a record was
-// already sent, its error also matches ErrUnknownOutcome. Close returns the error that Flush would return.
+// already sent, its error also matches ErrUnknownOutcome. Close returns the error that Flush would return, or else
+// those of closing the consumers and queues that are still open.
 //
 // Close waits for every goroutine of the client, including callbacks of PublishAsync, so a callback must not call Close.
 func (c *Client) Close() error {
@@ -223,7 +224,7 @@ func (c *Client) Close() error {
 	if ctx.Err() != nil { // the remaining records fail below, with a more precise error
 		err = nil // what is left fails below, and says more
 	}
-	c.closeMembers(ctx)
+	left := c.closeMembers(ctx)
 	cancel()
 
 	c.cancel()
@@ -243,6 +244,9 @@ func (c *Client) Close() error {
 	c.reportState(Closed, nil)
 	if err == nil {
 		err = c.failures.take()
+	}
+	if err == nil {
+		err = left
 	}
 	c.closeErr = err
 	close(c.closed)

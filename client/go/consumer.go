@@ -234,6 +234,9 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
 	c.part, c.turn, p.dropped = p, p.turn, 0
+	if p.unconfirmed > p.next { // the application gets those records again
+		p.unconfirmed = 0
+	}
 	c.next.Store(p.next)
 	c.finished.Store(p.finished)
 	c.void.Store(false)
@@ -298,8 +301,9 @@ func notHeld(format string, args ...any) error {
 }
 
 // Close commits the processed records, unless the consumer has ManualCommit, and leaves the consumer. Other members
-// take over the partitions at once. The iteration ends with ErrSubscriptionClosed. An error means that the last commit
-// may not be stored, so that some records are redelivered.
+// take over the partitions at once. The iteration ends with ErrSubscriptionClosed. If a leader is away, Close waits for
+// it up to the close timeout. ErrUnknownOutcome means that the last commit may not be stored, so that some records are
+// redelivered.
 //
 // Close first calls the function of OnRevoked, unless an iteration is running, and also returns its error.
 func (c *Consumer) Close() error {
@@ -316,5 +320,12 @@ func (c *Consumer) flushLocked() {
 	}
 	if !c.manual {
 		c.commitLocked()
+	}
+	for _, of := range c.m.parts {
+		p := of.kind.(*consumerPart)
+		_, finished := p.progressLocked()
+		if processed := min(finished, p.yieldedLocked()); processed > p.committed {
+			p.unconfirmed = processed
+		}
 	}
 }

@@ -53,7 +53,9 @@ func (p *consumerPart) yieldedLocked() uint64 {
 // fenceLocked notes that the member has lost its place. The records that are not committed are redelivered.
 func (p *consumerPart) fenceLocked() {
 	if yielded := p.yieldedLocked(); yielded > p.committed {
-		p.dropped = yielded
+		if p.dropped = yielded; !p.c.manual { // otherwise the application's commit fails
+			p.unconfirmed = p.c.batch.limitLocked(p, yielded)
+		}
 	}
 	p.next, p.finished, p.yielded = p.committed, p.committed, p.committed
 	p.fenced = true
@@ -91,6 +93,8 @@ func (p *consumerPart) returnLocked() {
 }
 
 func (p *consumerPart) ask(*wire.Consume) {}
+
+func (p *consumerPart) resends() bool { return p.unconfirmed > p.floor && !p.owned && !p.fenced }
 
 func (p *consumerPart) joined(s *memberSession) {
 	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition

@@ -42,6 +42,9 @@ type member struct {
 	flushLocked func() // sends what must be stored before the member leaves
 	crashed     func() // is called before the member leaves during a panic; nil: nothing to do
 
+	leaving  sync.Once
+	leaveErr error
+
 	mu      sync.Mutex // taken before conn.mu
 	parts   map[partitionKey]*memberPart
 	begun   bool             // the member has found the partitions that exist
@@ -334,82 +337,6 @@ func (m *member) takeLocked() delivered {
 		s.p.kind.noted(s, wire.Consumed{Offset: d.lostBelow - 1, Count: 1, Outcome: wire.OutcomeNoted})
 	}
 	return d
-}
-
-// close leaves the consumer after everything is stored, and waits until the nodes know that it has left. The close timeout limits both.
-func (m *member) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
-	defer cancel()
-	m.notePanic()
-	return m.leave(ctx, ErrSubscriptionClosed)
-}
-
-func (m *member) leave(ctx context.Context, why error) error {
-	m.mu.Lock()
-	if m.err != nil {
-		m.mu.Unlock()
-		return nil
-	}
-	m.flushLocked()
-	m.mu.Unlock()
-	settled := m.settleAll(ctx)
-	m.mu.Lock()
-	leaders := make(map[*conn]bool)
-	for _, p := range m.parts {
-		if p.session != nil {
-			leaders[p.session.cn] = true
-		}
-	}
-	m.endLocked(why)
-	m.mu.Unlock()
-	// If the application ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a
-	// queue has sent it as failed. A node reads frames in order, so its PONG shows that it has all before. If none
-	// comes, the member is lost indeed.
-	for cn := range leaders {
-		_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte { return wire.Ping{}.AppendTo(dst, wire.OpPing, corr) })
-	}
-	m.forget()
-	if !settled {
-		return &Error{Code: wire.CodeUnknownOutcome, Message: "consumer " + m.ask.Consumer + ": the last commits or acks may not be stored; some records may be redelivered"}
-	}
-	return nil
-}
-
-// closeMembers makes all consumers and queues of the client leave.
-func (c *Client) closeMembers(ctx context.Context) {
-	c.mu.Lock()
-	members := slices.Collect(maps.Keys(c.members))
-	c.mu.Unlock()
-	var all sync.WaitGroup
-	for _, m := range members {
-		m.notePanic()
-		all.Go(func() {
-			if err := m.leave(ctx, ErrClosed); err != nil {
-				c.cfg.logger.Warn("leaving a consumer", "error", err)
-			}
-		})
-	}
-	all.Wait()
-}
-
-// settleAll waits until the nodes have settled everything that was sent. If ctx ends first, it returns false.
-func (m *member) settleAll(ctx context.Context) bool {
-	for {
-		m.mu.Lock()
-		changed, open := m.changed, false
-		for _, s := range m.sessionsLocked() {
-			open = open || s.sent > s.answered
-		}
-		m.mu.Unlock()
-		if !open {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return false
-		}
-	}
 }
 
 // Changed says in words how this application has changed the filter or the settings of the consumer by joining it. It

@@ -22,6 +22,9 @@ type memberPart struct {
 	gone    bool      // the partition does not exist any more
 	join    wire.Join // of the next CONSUME
 	floor   uint64    // the committed offset, as a leader has last told it
+	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
+	// while it is above floor.
+	unconfirmed uint64
 }
 
 func (p *memberPart) id() PartitionID { return PartitionID{p.stream.name, p.number} }
@@ -36,6 +39,7 @@ type partKind interface {
 	refused(s *memberSession, number uint64)                    // the node refused an answer
 	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the application knows of lost records
 	left(s *memberSession, fenced bool)                         // the session has ended
+	resends() bool                                              // it will send the unconfirmed commit again
 	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
 }
 

@@ -60,7 +60,7 @@ type queuePart struct {
 	held      int      // records that the application has and has not answered
 	done      spans    // acknowledged by the application, not sent yet
 	gathered  int      // records in done
-	unsettled []span   // of the CONSUMED frames that are not settled; without an end for outcomes other than done
+	unsettled []answer // the CONSUMED frames that are not settled
 	answered  uint64   // how many CONSUMED of this session are settled
 	again     spans    // acknowledged by the application, but not settled when a session ended: the queue may deliver them again
 	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
@@ -342,11 +342,14 @@ func (q *Queue) Flush(ctx context.Context) error {
 	q.m.mu.Lock()
 	q.flushLocked()
 	q.m.mu.Unlock()
-	if !q.m.settleAll(ctx) {
+	if q.m.awaitParts(ctx, (*memberPart).unsettledLocked) != nil {
 		return context.Cause(ctx)
 	}
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
+	for _, p := range q.m.parts {
+		p.unconfirmed = 0 // the error below tells of them
+	}
 	late := q.late
 	if q.late = 0; late > 0 {
 		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late)}
@@ -355,8 +358,8 @@ func (q *Queue) Flush(ctx context.Context) error {
 }
 
 // Close sends the remaining answers and leaves the queue. Others get the records that the application has not answered,
-// at once. All ends with ErrSubscriptionClosed. An error means that some answers may not be stored, so that these
-// records are redelivered.
+// at once. All ends with ErrSubscriptionClosed. ErrUnknownOutcome means that some acks since the last Flush may not be
+// stored, so that these records are redelivered.
 //
 // The unanswered records use up no delivery. But if Close runs during a panic, the first unanswered record of the last
 // Fetch gets a Nak.
@@ -410,7 +413,7 @@ func (p *queuePart) flushLocked() {
 // addDoneLocked queues the acks that were collected. The caller has to write.
 func (p *queuePart) addDoneLocked() {
 	for _, r := range p.done {
-		p.unsettled = append(p.unsettled, r)
+		p.unsettled = append(p.unsettled, answer{r, wire.OutcomeDone})
 		p.session.addConsumedLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 	}
 	p.done, p.gathered = p.done[:0], 0
@@ -418,21 +421,14 @@ func (p *queuePart) addDoneLocked() {
 
 // sendLocked sends an answer. The partition must have a session.
 func (p *queuePart) sendLocked(c wire.Consumed) {
-	of := span{}
-	if c.Outcome == wire.OutcomeDone {
-		of = span{c.Offset, c.Offset + c.Count}
-	}
-	p.unsettled = append(p.unsettled, of)
+	p.unsettled = append(p.unsettled, answerOf(c))
 	p.session.consumedLocked(c)
 }
-
-// begins stands for OutcomeBegun in unsettled.
-var begins = span{start: 1}
 
 // beginLocked tells the node that the application begins with a record. The caller has to write.
 func (p *queuePart) beginLocked(offset uint64) {
 	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
-	p.unsettled = append(p.unsettled, begins)
+	p.unsettled = append(p.unsettled, answer{outcome: wire.OutcomeBegun})
 	p.session.addConsumedLocked(wire.Consumed{Offset: offset, Count: 1, Outcome: wire.OutcomeBegun})
 }
 
@@ -503,17 +499,19 @@ func (p *queuePart) settled(_ *memberSession, count uint64) {
 }
 
 func (p *queuePart) refused(_ *memberSession, number uint64) {
-	if number > p.repeated && p.unsettled[number-p.answered-1] != begins {
-		p.q.late++
+	if a := p.unsettled[number-p.answered-1]; number > p.repeated && a.outcome != wire.OutcomeBegun {
+		p.lateLocked(a, 1)
 	}
 }
 
+func (p *queuePart) resends() bool { return false } // a new session does not hold the records
+
 func (p *queuePart) left(_ *memberSession, fenced bool) {
-	for _, r := range append(p.unsettled, p.done...) {
-		if r.end > 0 {
-			p.again.add(r)
-			p.q.late += int(r.end - r.start) // nobody knows whether they are stored
-		}
+	for _, a := range p.unsettled {
+		p.lostLocked(a)
+	}
+	for _, r := range p.done {
+		p.lostLocked(answer{r, wire.OutcomeDone})
 	}
 	if fenced {
 		p.again = nil // an operator may have moved the queue back

@@ -1,0 +1,124 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// close leaves the consumer after everything is stored, and waits until the nodes know that it has left. The close timeout limits both.
+func (m *member) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
+	defer cancel()
+	m.notePanic()
+	return m.leave(ctx, ErrSubscriptionClosed)
+}
+
+// closeMembers makes all consumers and queues of the client leave.
+func (c *Client) closeMembers(ctx context.Context) error {
+	c.mu.Lock()
+	members := slices.Collect(maps.Keys(c.members))
+	c.mu.Unlock()
+	var all sync.WaitGroup
+	errs := make([]error, len(members))
+	for i, m := range members {
+		m.notePanic()
+		all.Go(func() {
+			if errs[i] = m.leave(ctx, ErrClosed); errs[i] != nil {
+				c.cfg.logger.Warn("leaving a consumer", "error", errs[i])
+			}
+		})
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
+
+// leave ends the member with why. Each call returns the result of the first.
+func (m *member) leave(ctx context.Context, why error) error {
+	m.leaving.Do(func() {
+		m.leaveErr = m.confirmAll(ctx)
+		m.mu.Lock()
+		leaders := make(map[*conn]bool)
+		for _, p := range m.parts {
+			if p.session != nil {
+				leaders[p.session.cn] = true
+			}
+		}
+		m.endLocked(why)
+		m.mu.Unlock()
+		// If the application ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a
+		// queue has sent it as failed. A node reads frames in order, so its PONG shows that it has all before. If none
+		// comes, the member is lost indeed.
+		for cn := range leaders {
+			_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte { return wire.Ping{}.AppendTo(dst, wire.OpPing, corr) })
+		}
+		m.forget()
+	})
+	return m.leaveErr
+}
+
+// confirmAll sends the last commits or acks. It returns nil only if the leaders have confirmed that they are stored.
+// If an answer is missing, it asks for the committed offset: only the answer may be lost, or another member has
+// processed the records since.
+func (m *member) confirmAll(ctx context.Context) error {
+	m.mu.Lock()
+	m.flushLocked()
+	m.mu.Unlock()
+	busy := m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || m.err == nil && p.kind.resends() })
+	if busy != nil {
+		return busy.unconfirmedError()
+	}
+	m.mu.Lock()
+	open := slices.DeleteFunc(slices.Collect(maps.Values(m.parts)), func(p *memberPart) bool { return p.unconfirmed <= p.floor })
+	m.mu.Unlock()
+	return inParallel(context.WithoutCancel(ctx), len(open), func(_ context.Context, i int) error {
+		var b wire.Backlog
+		p := open[i]
+		err := p.askLag(ctx, &b)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if err != nil || b.Committed < p.unconfirmed && !p.gone {
+			return p.unconfirmedError()
+		}
+		return nil
+	})
+}
+
+func (p *memberPart) unconfirmedError() error {
+	return &Error{Code: wire.CodeUnknownOutcome, Message: fmt.Sprintf(
+		"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered", p.m.ask.Consumer, p)}
+}
+
+// unsettledLocked reports whether the leader owes an answer to a commit or an ack.
+func (p *memberPart) unsettledLocked() bool {
+	return p.session != nil && p.session.sent > p.session.answered
+}
+
+// awaitParts waits until no partition is busy. If ctx ends first, it returns one that is.
+func (m *member) awaitParts(ctx context.Context, busyLocked func(*memberPart) bool) *memberPart {
+	for {
+		var busy *memberPart
+		m.mu.Lock()
+		for _, p := range m.parts {
+			if busyLocked(p) {
+				busy = p
+				break
+			}
+		}
+		changed := m.changed
+		m.mu.Unlock()
+		if busy == nil {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return busy
+		}
+	}
+}
