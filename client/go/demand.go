@@ -2,48 +2,14 @@ package client
 
 import (
 	"context"
-	"fmt"
-	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Fetch returns n records, or fewer if no more have come after wait. If there are none, it returns none, without an
-// error. The application must answer them like those of All. Several goroutines may call Fetch at the same time.
-//
-// With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers at once. If the stream has
-// more partitions than n, this costs some of the speed.
-//
-// An error can come together with records. Errors are those of All.
-func (q *Queue) Fetch(ctx context.Context, n int, wait time.Duration) (records []Delivery, err error) {
-	if n < 1 {
-		return nil, fmt.Errorf("tidewire: Fetch: %d records: ask for at least one", n)
-	}
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	q.want(n)
-	defer func() {
-		q.stopWanting(n - len(records))
-		q.noteFetched(records)
-	}()
-	for len(records) < n {
-		d, _, err := q.receive(waiting)
-		switch {
-		case err == nil:
-			records = append(records, d)
-		case waiting.Err() != nil && ctx.Err() == nil:
-			return records, nil
-		default:
-			return records, err
-		}
-	}
-	return records, nil
-}
-
 // next waits for a record. With OnDemand it first asks for one.
 func (q *Queue) next(ctx context.Context) (d Delivery, final bool, err error) {
 	q.want(1)
-	d, final, err = q.receive(ctx)
+	d, final, err = q.receive(ctx, true)
 	if err != nil {
 		q.stopWanting(1)
 	} else {

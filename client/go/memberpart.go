@@ -19,6 +19,7 @@ type memberPart struct {
 	// Guarded by member.mu.
 	session *memberSession // nil: none at present
 	opening bool
+	since   time.Time // when it last began to open a session
 	gone    bool      // the partition does not exist any more
 	join    wire.Join // of the next CONSUME
 	floor   uint64    // the committed offset, as a leader has last told it
@@ -67,6 +68,7 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 // openLocked begins to open a session with the leader.
 func (p *memberPart) openLocked(hint string, delay time.Duration) {
 	if !p.opening && !p.gone && p.m.err == nil {
+		p.since = time.Now()
 		p.opening = p.m.c.spawn(func() { p.open(hint, delay) })
 	}
 }

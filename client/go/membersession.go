@@ -24,6 +24,9 @@ type memberSession struct {
 	uncredited int64  // processed bytes for which the node has no new credit yet
 	sent       uint64 // how many CONSUMED were sent
 	answered   uint64 // how many of them were settled
+	frames     uint64 // how many frames with records have arrived
+	polls      uint64 // the number of the last POLL that was sent
+	polled     uint64 // and of the last one that was answered
 	gauge      link.Gauge
 	parked     []delivered // frames of a paused partition; they come before those in member.queue
 }
@@ -104,7 +107,16 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	case !s.ready:
 	case (f.Op == wire.OpRecords) == (m.ask.Config.Kind == wire.KindPositions) && (f.Op == wire.OpRecords || f.Op == wire.OpDeliver):
+		if s.frames++; s.polled < s.polls {
+			m.changedLocked()
+		}
 		return s.recordsLocked(f, own)
+	case f.Op == wire.OpPoll:
+		var poll wire.Poll
+		err := poll.Decode(f.Body)
+		s.polled = poll.Number
+		m.changedLocked()
+		return err
 	case f.Op == wire.OpOwner:
 		var o wire.Ownership
 		if err := o.Decode(f.Body); err != nil || !s.live {

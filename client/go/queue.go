@@ -146,15 +146,15 @@ func (q *Queue) Each(ctx context.Context, f func(Delivery) error) error {
 	return nil
 }
 
-// receive waits for a record.
-func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error) {
+// receive waits for a record. atOnce says that the application gets it now, and not with a batch.
+func (q *Queue) receive(ctx context.Context, atOnce bool) (d Delivery, final bool, err error) {
 	m := q.m
 	for {
 		if ctx.Err() != nil {
 			return d, true, context.Cause(ctx)
 		}
 		q.taking.Lock()
-		ok, begun, err := q.take(&d)
+		ok, begun, err := q.take(&d, atOnce)
 		q.taking.Unlock()
 		if begun { // before the application has the record, as it may crash
 			d.session.cn.out.writeAndWait(ctx, d.session.cn.dead)
@@ -171,15 +171,7 @@ func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error)
 			m.mu.Unlock()
 			return d, true, err
 		}
-		q.flushLocked()
-		if q.onDemand {
-			q.askLocked()
-		} else {
-			q.growLocked()
-			if q.idle {
-				q.setLimitLocked(q.limit)
-			}
-		}
+		q.needMoreLocked()
 		q.waiting++
 		m.mu.Unlock()
 		select {
@@ -193,8 +185,21 @@ func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error)
 	}
 }
 
+// needMoreLocked tells the nodes that the application has taken all records, and waits for more.
+func (q *Queue) needMoreLocked() {
+	q.flushLocked()
+	if q.onDemand {
+		q.askLocked()
+	} else {
+		q.growLocked()
+		if q.idle {
+			q.setLimitLocked(q.limit)
+		}
+	}
+}
+
 // take sets d to the next record that has arrived. The caller holds taking. With begun, it has to write.
-func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
+func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 	m := q.m
 	for {
 		if q.open {
@@ -217,7 +222,6 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 				p.held++
 				p.keyed = p.keyed || len(d.Key) > 0
 				q.taken++
-				m.c.stats.received.Add(1)
 				if q.onDemand {
 					q.wanted--
 				}
@@ -229,9 +233,7 @@ func (q *Queue) take(d *Delivery) (ok, begun bool, err error) {
 					q.flags = make([]bool, 64)
 				}
 				d.answered, q.flags = &q.flags[0], q.flags[1:]
-				if begun = d.Deliveries > 1 || p.limited; begun {
-					p.beginLocked(d.Offset)
-				}
+				begun = atOnce && p.beginLocked(d)
 				m.mu.Unlock()
 				return true, begun, nil
 			}
@@ -425,11 +427,15 @@ func (p *queuePart) sendLocked(c wire.Consumed) {
 	p.session.consumedLocked(c)
 }
 
-// beginLocked tells the node that the application begins with a record. The caller has to write.
-func (p *queuePart) beginLocked(offset uint64) {
+// beginLocked notes that the application gets a record. If it tells the node, the caller has to write.
+func (p *queuePart) beginLocked(d *Delivery) (told bool) {
+	if p.m.c.stats.received.Add(1); d.Deliveries <= 1 && !p.limited {
+		return false
+	}
 	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
 	p.unsettled = append(p.unsettled, answer{outcome: wire.OutcomeBegun})
-	p.session.addConsumedLocked(wire.Consumed{Offset: offset, Count: 1, Outcome: wire.OutcomeBegun})
+	p.session.addConsumedLocked(wire.Consumed{Offset: d.Offset, Count: 1, Outcome: wire.OutcomeBegun})
+	return true
 }
 
 // sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the
