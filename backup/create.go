@@ -115,7 +115,7 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := b.readConsumed(ctx, jobs); err != nil {
 		return nil, err
 	}
-	if err := each(ctx, c.Parallel, jobs, (*job).read); err != nil {
+	if err := b.readAll(ctx, jobs); err != nil {
 		return nil, err
 	}
 	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas,
@@ -139,6 +139,23 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		return nil, err
 	}
 	return &Result{m, b.records.Load(), b.bytes.Load()}, nil
+}
+
+// readAll reads the partitions. A purge that overtakes the backup in one partition of a KV bucket leaves tombstones in
+// the others, after their marks. So those are then read to their ends.
+func (b *creator) readAll(ctx context.Context, jobs []*job) error {
+	for len(jobs) > 0 {
+		if err := each(ctx, b.Parallel, jobs, (*job).read); err != nil {
+			return err
+		}
+		purged := make(map[*Stream]bool)
+		for _, j := range jobs {
+			purged[j.stream] = purged[j.stream] || j.overtaken
+			j.overtaken, j.toEnd = false, true
+		}
+		jobs = slices.DeleteFunc(jobs, func(j *job) bool { return !purged[j.stream] })
+	}
+	return nil
 }
 
 // each calls f for each item, parallel at a time, and returns the first error.
@@ -222,6 +239,9 @@ type job struct {
 	part   *Partition
 	prefix string
 	from   uint64 // the first offset to read
+
+	overtaken bool // a compacted partition has lost its oldest records before the job could read them
+	toEnd     bool // the mark moves to the end of the partition
 }
 
 func (j *job) where() string { return fmt.Sprintf("stream %s, partition %d", j.stream.Name, j.number) }
@@ -445,13 +465,15 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 func (j *job) read(ctx context.Context) error {
 	p, at := j.part, j.from
 	o := output{job: j}
-	for skipped := false; at < p.End || skipped; {
+	for skipped := j.toEnd; at < p.End || skipped; {
 		got, err := j.fetch(ctx, at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
 			missing := Range{at, min(e.Value, p.End)}
 			switch e.Code {
 			case wire.CodeOffsetRange:
-				if skipped = j.stream.KeepLatest > 0; !skipped {
+				if skipped = j.stream.KeepLatest > 0; skipped {
+					p.Start, j.overtaken = e.Value, true // the values that were read may have lost their tombstones
+				} else {
 					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: the backup lacks them", j.where(), missing.First, missing.End-1))
 				}
 				at = e.Value
