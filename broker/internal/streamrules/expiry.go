@@ -50,6 +50,8 @@ type deadline struct {
 	ms         int64 // what expiresAt returned last
 	offset     uint64
 	stamp, ttl int64
+
+	tombstone bool
 }
 
 // deadlines is a heap, with the earliest first. Its records may be gone.
@@ -67,7 +69,7 @@ func (d *deadlines) Pop() (last any) {
 }
 
 func (e *expiry) size() int64 {
-	return int64(32*len(e.deadlines) + subjectindex.SubjectBytes*len(e.unmarked))
+	return int64(40*len(e.deadlines) + subjectindex.SubjectBytes*len(e.unmarked))
 }
 
 // expect notes when the record expires that the index has just got.
@@ -94,7 +96,7 @@ func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h 
 	if ms == 0 {
 		return
 	}
-	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ms}
+	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ms, tombstone: h.tombstone}
 	d.ms = s.expiresAt(d)
 	heap.Push(&e.deadlines, d)
 	if uint64(len(e.deadlines)) > 2*s.Index.Seen+1024 {
@@ -128,9 +130,11 @@ func (s *Stream) expire(r *Rules, now int64) {
 		if ms := s.expiresAt((*d)[0]); ms > now {
 			(*d)[0].ms = ms
 			heap.Fix(d, 0)
-		} else if at := heap.Pop(d).(deadline).offset; s.Index.At(at) != 0 {
-			s.needMarker(r, at)
-			s.drop(at)
+		} else if due := heap.Pop(d).(deadline); s.Index.At(due.offset) != 0 {
+			for _, at := range goesWith(s.Index, due.offset, due.tombstone) {
+				s.needMarker(r, at)
+				s.drop(at)
+			}
 		}
 	}
 }

@@ -349,6 +349,7 @@ type headers struct {
 	size            int
 	rollup, ttl     []byte
 	marker, deletes bool
+	tombstone       bool // it deletes a key for NATS clients
 }
 
 func headersOf(rec *Record) (all headers) {
@@ -363,9 +364,10 @@ func headersOf(rec *Record) (all headers) {
 		case TTLHeader:
 			all.ttl = h.Value
 		case markerHeader:
-			all.marker = true
+			all.marker, all.tombstone = true, true
 		case "KV-Operation":
 			all.marker = all.marker || string(h.Value) == "PURGE"
+			all.tombstone = all.marker || string(h.Value) == "DEL"
 		case wire.DeletedHeader:
 			all.deletes = true
 		}

@@ -64,7 +64,7 @@ func (q *call) deleteMessage() (any, error) {
 	if !s.held.Removable() {
 		return nil, jsapi.Refuse(500, 10057, "Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
 	}
-	return jsapi.Success{Success: true}, s.held.Remove(offsets.Of(r.Seq-1), func(all offsets.Set) error {
+	return jsapi.Success{Success: true}, s.held.Delete(r.Seq-1, func(all offsets.Set) error {
 		return q.acting().Remove(s.log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
 	})
 }
