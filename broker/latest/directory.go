@@ -235,6 +235,14 @@ func (d *directory) standing(key digest, o, expired storage.Offset) standing {
 	return goes
 }
 
+// deleted reports whether the newest record of a key is a tombstone below an offset.
+func (d *directory) deleted(key digest, below storage.Offset) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	p := d.newest[key]
+	return p.deletion() && p.offset() < below
+}
+
 // forget removes a key whose deletion was removed from the log, and everything before that deletion.
 func (d *directory) forget(key digest, deletion storage.Offset) {
 	d.mu.Lock()

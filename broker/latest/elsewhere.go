@@ -103,18 +103,6 @@ func (h *held) count(dir *directory, parts []part, over storage.Offset) {
 }
 
 // tombstones returns the digests of the keys whose newest record is a tombstone below an offset.
-func (d *directory) tombstones(below storage.Offset) (digests [][]byte) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	n := 0
-	for key, p := range d.newest {
-		if p.deletion() && p.offset() < below {
-			digests = append(digests, slices.Clone(key[:]))
-		}
-		if n++; n%eachStep == 0 {
-			d.mu.RUnlock()
-			d.mu.RLock()
-		}
-	}
-	return digests
+func (d *directory) tombstones(below storage.Offset) [][]byte {
+	return d.digests(func(_ digest, p place) bool { return p.deletion() && p.offset() < below })
 }

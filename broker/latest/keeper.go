@@ -120,6 +120,7 @@ type Keeper struct {
 	contents map[uint64]content // of compacted segments, by ID
 
 	current atomic.Pointer[progress] // for Newest
+	scans   scans
 
 	passing sync.Mutex      // held during a Pass; taken before mu; guards the fields below
 	damaged map[uint64]bool // segments that cannot be rewritten, by ID

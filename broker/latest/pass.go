@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -88,7 +89,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err != nil {
 		return done, err
 	}
-	if k.part.KeepsTombstones() {
+	if k.part.KeepsTombstones() || k.scans.hold(over, time.Now()) {
 		keepTombstones(parts)
 	}
 	if erase == nil {
@@ -294,7 +295,8 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	}
 	drops := false
 	// An erasure leaves tombstones to the next Pass. So does a repair, which may wait for other replicas.
-	if erase == nil && lost == nil && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
+	mayDrop := erase == nil && lost == nil && !k.scans.hold(over, time.Now())
+	if mayDrop && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
 		var end func()
 		if end, drops = k.part.BeginTombstoneDrop(); drops {
 			defer end()
@@ -319,6 +321,9 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 				refused = refused[:copy(refused, refused[math.MaxUint16:])]
 			}
 			refused = append(refused, deletion{key, o})
+			if drops && before != nil && dir.deleted(key, over) { // a reader may get this record until the rewrite ends
+				before[key] = true
+			}
 			return false
 		case expires:
 			if drops && before != nil && !before[key] && !k.held.keys[key] {

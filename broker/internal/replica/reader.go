@@ -107,7 +107,9 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
 		return Chunk{}, err
 	}
-	r.next = max(from, next)
+	if r.next = max(from, next); r.part.Latest != nil && !r.survey {
+		r.part.Latest.NoteRead(from, r.next)
+	}
 	return Chunk{entries, from, limit}, nil
 }
 
