@@ -1,22 +1,20 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
 	"sync"
 
+	"github.com/tidewire/tidewire/internal/keyorder"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
 type keyVersion struct {
-	stored    int64 // Unix ms; 0 for the tombstone of a replaced value
-	offset    uint64
+	keyorder.Version
 	partition uint32
-	rank      uint32 // see stream.rank
 	deleted   bool
 }
 
@@ -26,13 +24,13 @@ type placedEntry struct {
 	keyVersion
 }
 
-// rank is 0 for the partition that this client chooses for a key, and differs for all others. The higher rank wins
-// within a millisecond: a native client writes to its own partition only while it knows of no other.
+// rank is keyorder.Rank.
 func (st *stream) rank(key []byte, partition uint32) uint32 {
-	if p, err := st.producer(st.name, key); err != nil || p.partition == partition {
+	p, err := st.producer(st.name, key)
+	if err != nil {
 		return 0
 	}
-	return partition + 1
+	return keyorder.Rank(partition, p.partition)
 }
 
 // revision tells equal offsets of different partitions apart. It stays below 2^53, for readers of JSON.
@@ -40,26 +38,17 @@ func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
 	return uint64(st.rank(key, partition))<<40 + offset
 }
 
-// replacedMark is the value of deletedHeader in a tombstone for a value that a record in another partition has replaced.
-// Such a tombstone counts as older than all other records. Otherwise one Delete would delete the key several times, and
-// a Create could succeed after each.
-const replacedMark = "replaced"
-
 func (st *stream) versionOf(r *Record) keyVersion {
-	v := keyVersion{r.stored, r.Offset, r.Partition, st.rank(r.Key, r.Partition), deletes(r)}
-	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == replacedMark {
-		v.stored = 0
+	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition, deletes(r)}
+	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == keyorder.Replaced {
+		v.Stored = 0
 	}
 	return v
 }
 
-func (v keyVersion) compare(w keyVersion) int {
-	return cmp.Or(cmp.Compare(v.stored, w.stored), cmp.Compare(v.rank, w.rank), cmp.Compare(v.offset, w.offset))
-}
-
 // replaces reports whether v is newer than a version that was read before it.
 func (v keyVersion) replaces(known keyVersion) bool {
-	return v.partition == known.partition || v.compare(known) > 0
+	return v.partition == known.partition || v.Compare(known.Version) > 0
 }
 
 // scattered returns the stream if its keys are known to be scattered, and otherwise nil. Call check first.
@@ -107,11 +96,11 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 		return nil, next, err
 	}
 	for i := 1; i < len(all); i++ {
-		if all[i].partition == all[i-1].partition { // a tombstone with replacedMark stays after its value
-			all[i].stored = max(all[i].stored, all[i-1].stored)
+		if all[i].partition == all[i-1].partition { // a tombstone with keyorder.Replaced stays after its value
+			all[i].Stored = max(all[i].Stored, all[i-1].Stored)
 		}
 	}
-	slices.SortFunc(all, func(a, b placedEntry) int { return a.compare(b.keyVersion) })
+	slices.SortFunc(all, func(a, b placedEntry) int { return a.Compare(b.Version) })
 	return all, producers[all[len(all)-1].partition], nil
 }
 
@@ -129,8 +118,8 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 	deleting := len(m.Value) == 0 && slices.ContainsFunc(m.Headers, func(h Header) bool { return h.Name == deletedHeader })
 	for _, e := range all {
 		if deleting && !e.Deleted && e.partition != next.partition {
-			tombstone := Message{Subject: m.Subject, Key: m.Key, Headers: []Header{{Name: deletedHeader, Value: []byte(replacedMark)}}}
-			_, err := kv.putIn(ctx, st, tombstone, terms{key: wire.KeyAt, offset: e.offset, in: (*st.producers.Load())[e.partition]})
+			tombstone := Message{Subject: m.Subject, Key: m.Key, Headers: []Header{{Name: deletedHeader, Value: []byte(keyorder.Replaced)}}}
+			_, err := kv.putIn(ctx, st, tombstone, terms{key: wire.KeyAt, offset: e.Offset, in: (*st.producers.Load())[e.partition]})
 			if refusal, refused := errors.AsType[*Error](err); err != nil && (!refused || refusal.Code != wire.CodeKeyChanged) {
 				return 0, err
 			}
@@ -150,7 +139,7 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 		t, newest := free, (*KVEntry)(nil)
 		if len(all) > 0 {
 			e := &all[len(all)-1]
-			t, newest = terms{key: wire.KeyAt, offset: e.offset, in: next}, &e.KVEntry
+			t, newest = terms{key: wire.KeyAt, offset: e.Offset, in: next}, &e.KVEntry
 		}
 		if err := may(newest); err != nil {
 			return 0, err

@@ -40,7 +40,7 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 		return restoringError(st)
 	}
 	for {
-		err := en.publishOwn(ctx, p, r.Batch, r.ID, nil)
+		err := en.publishOwn(ctx, p, gate{}, r.Batch, r.ID, nil)
 		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is on its way
 		if !waits || ctx.Err() != nil || !en.Pause(undecided.RetryAfter) {
 			return err
@@ -56,7 +56,7 @@ func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, 
 		c = wire.Conditions{Key: wire.KeyFree}
 	}
 	for ctx.Err() == nil {
-		err := en.publishOwn(ctx, p, batch, nil, new(c))
+		err := en.publishOwn(ctx, p, gate{restores: true}, batch, nil, new(c)) // it has the subject of a stored record
 		key, older := errors.AsType[*raft.KeyError](err)
 		_, newer := errors.AsType[*raft.OffsetError](err)
 		switch undecided, waits := errors.AsType[*raft.UndecidedError](err); {
@@ -77,13 +77,13 @@ func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, 
 }
 
 // publishOwn publishes a batch with an id or with conditions, and returns when it is stored.
-func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, batch, id []byte, conditions *wire.Conditions) error {
+func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, batch, id []byte, conditions *wire.Conditions) error {
 	b, err := wire.ParseBatch(batch)
 	if err != nil {
 		return err
 	}
 	own := newPublication()
-	producer := Producer{engine: en, part: p}
+	producer := Producer{engine: en, part: p, gate: g}
 	if err := producer.Admit(new(Workspace), &b, conditions, &own.Batch); err != nil {
 		return err
 	}

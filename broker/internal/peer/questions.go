@@ -58,6 +58,12 @@ const (
 	AskRestoreConsumer Question = 28 // a partition and a consumer; why it was refused, or null
 )
 
+// The questions before an erasure in a KV bucket.
+const (
+	AskKeyStates  Question = 70 // a partition and digests of keys; their newest records there
+	AskTombstones Question = 71 // a partition and replaced values; nothing, when each has a tombstone
+)
+
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.
 const StatusTime = 2 * time.Second
 

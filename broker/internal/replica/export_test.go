@@ -39,5 +39,3 @@ func (p *Partition) ReadableFrom(from, end storage.Offset) storage.Offset {
 }
 
 func (p *Partition) ReadersWait() bool { return p.readersWait() }
-
-var ValuesElsewhere = (*Partition).valuesElsewhere

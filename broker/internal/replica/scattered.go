@@ -95,8 +95,8 @@ func awaitsValues(st *cluster.Stream, now time.Time) bool {
 	return st.Restoring && (Scattered(st) || undecided)
 }
 
-// valuesElsewhere is latest.Config.Elsewhere.
-func (p *Partition) valuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
+// ValuesElsewhere is latest.Config.Elsewhere.
+func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
 	rs, st := p.replicas, p.Stream()
 	if awaitsValues(st, rs.Config().Clock()) {
 		return digests(), nil

@@ -25,7 +25,7 @@ func TestValuesElsewhereNeedsAllLeaders(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return replica.ValuesElsewhere(p, func() [][]byte { return [][]byte{a[:16], b[:16]} })
+		return p.ValuesElsewhere(func() [][]byte { return [][]byte{a[:16], b[:16]} })
 	}
 	nodetest.Eventually(t, "only the key a has a value", func() bool {
 		found, err := ask()

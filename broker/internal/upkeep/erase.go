@@ -25,6 +25,8 @@ type eraseRequest struct {
 	Stream uint64       `json:"stream"`
 	Begin  *admin.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
 	Sum    bool         `json:"sum,omitempty"`   // only tell Removals
+	// Prepare has a check also call DeleteUncovered.
+	Prepare bool `json:"prepare,omitempty"`
 }
 
 // eraseAnswer is what a node says about the partitions that it leads.
@@ -66,6 +68,9 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 	}
 	for _, p := range parts {
 		one, err := jb.eraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
+		if err == nil && r.Prepare {
+			err = jb.DeleteUncovered(ctx, p, r.Begin, one.Below)
+		}
 		if err != nil {
 			return a, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
 		}
@@ -118,6 +123,11 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Eras
 		if replaced < 0 {
 			return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
 				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
+		}
+	}
+	if sparesOlder := r.Partition != nil || r.Subject != ""; sparesOlder {
+		if err := jb.DeleteUncovered(ctx, p, r, out.Below); err != nil {
+			return out, err
 		}
 	}
 	if whole {
@@ -230,8 +240,22 @@ func (jb *Jobs) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, erro
 			return here.Erasures, err
 		}
 	}
+	if e.Partition == nil && !e.Check {
+		jb.prepare(ctx, e)
+	}
 	all, err := jb.everywhere(ctx, request)
 	return all.Erasures, err
+}
+
+// prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this
+// fails: its result is right without it, and it may have to free a full disk.
+func (jb *Jobs) prepare(ctx context.Context, e admin.Erase) {
+	if st := jb.Catalog.State().Streams[e.Stream]; st != nil && replica.Scattered(st) {
+		ctx, cancel := context.WithTimeout(ctx, countTime)
+		defer cancel()
+		e.Check = true
+		_, _ = jb.everywhere(ctx, eraseRequest{Stream: e.Stream, Begin: &e, Prepare: true})
+	}
 }
 
 // Removals returns erase.State.Removals of a stream, as its leader knows it.

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -28,6 +29,9 @@ type Jobs struct {
 	rules     streamrules.Streams
 
 	Reconfigured chan struct{} // tells Run that its interval may have changed
+
+	// DeleteUncovered is engine.Engine.DeleteUncovered.
+	DeleteUncovered func(ctx context.Context, p *replica.Partition, e *admin.Erase, below uint64) error
 }
 
 // New returns the Jobs of a node. It starts nothing.

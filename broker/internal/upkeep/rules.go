@@ -148,6 +148,9 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster
 	if rules.TTL && u.Tiering.Moves() {
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiered storage"}
 	}
+	if !check && endsExpiry(st, u) {
+		return jb.purgeExpired(ctx, st)
+	}
 	if check || !rules.Stores() || jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return nil
 	}

@@ -289,14 +289,6 @@ func TestDeleteOfAClientThatNeverReads(t *testing.T) {
 	b.has("")
 }
 
-func TestPurgeOfOnePartitionUncoversAnOlderValue(t *testing.T) {
-	b := newBucket(t, false)
-	b.produce(1, keyed("k", "old"))
-	b.produce(0, kmsg.Record{Key: []byte("k")})
-	b.purge()
-	b.has("old")
-}
-
 func TestCopyKeepsTombstonesForValuesThatArriveLater(t *testing.T) {
 	for name, mirror := range map[string]*cluster.Mirror{"restore": nil, "mirror": {Source: "elsewhere"}} {
 		t.Run(name, func(t *testing.T) {

@@ -1,0 +1,126 @@
+package engine
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/internal/keyorder"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// keyState is what one partition has of a key, before and after an erasure.
+type keyState struct {
+	Partition uint32           `json:"partition"`
+	Newest    keyorder.Version `json:"newest"`    // the newest record that readers get at present
+	End       uint64           `json:"end"`       // the offset after the last record, which may be erased already
+	HasValue  bool             `json:"has_value"` // the newest record that stays is a value
+	Value     uint64           `json:"value"`     // its offset
+}
+
+// keyStatesRequest is the request of peer.AskKeyStates.
+type keyStatesRequest struct {
+	Stream    uint64   `json:"stream"`
+	Partition uint32   `json:"partition"`
+	Digests   [][]byte `json:"digests"`
+}
+
+// keyStates returns the states of each key in all partitions that have it. erased matches records of p.
+func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int][]keyState, error) {
+	st, all := p.Stream(), make(map[int][]keyState)
+	for number := range uint32(len(st.Partitions)) {
+		var found map[int]keyState
+		var err error
+		if number == p.Number {
+			found, err = keyStatesIn(ctx, p, digests, erased)
+		} else if p.Scattered() {
+			err = en.replicas.AtLeader(ctx, st, number, peer.AskKeyStates, keyStatesRequest{st.ID, number, digests}, &found)
+		}
+		if err != nil {
+			return nil, mayUncover(err)
+		}
+		for key, s := range found {
+			all[key] = append(all[key], s)
+		}
+	}
+	return all, nil
+}
+
+func (en *Engine) answerKeyStates(ctx context.Context, r keyStatesRequest) (map[int]keyState, error) {
+	p, err := en.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil || p.Latest == nil {
+		return nil, err
+	}
+	if err := p.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return keyStatesIn(ctx, p, r.Digests, erase.NewMatcher(nil))
+}
+
+// keyStatesIn returns the states of the keys that a partition has, by their indexes in digests.
+func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int]keyState, error) {
+	offsets, err := p.Latest.Offsets(digests)
+	if err != nil {
+		return nil, err
+	}
+	keyAt, states := make(map[uint64]int), make(map[int]keyState)
+	for key := range offsets {
+		for _, at := range offsets[key] {
+			keyAt[at] = key
+		}
+	}
+	err = readAt(ctx, p, keyAt, func(rec *replica.Record, key int) {
+		if len(rec.Key) == 0 { // no part of a KV bucket
+			return
+		}
+		s := states[key]
+		s.Partition, s.Newest, s.End = p.Number, versionOf(p, rec), offsets[key][0]+1
+		if !erased.Match(storage.Offset(rec.Offset), rec.Record) {
+			s.HasValue, s.Value = !latest.Deletes(rec.Record), rec.Offset
+		}
+		states[key] = s
+	})
+	return states, err
+}
+
+func versionOf(p *replica.Partition, rec *replica.Record) keyorder.Version {
+	native := wire.PartitionOf("", rec.Key, uint32(len(p.Stream().Partitions)))
+	v := keyorder.Version{Stored: rec.Stored, Rank: keyorder.Rank(p.Number, native), Offset: rec.Offset}
+	for h := range rec.Headers {
+		if string(h.Name) == wire.DeletedHeader && string(h.Value) == keyorder.Replaced && len(rec.Value) == 0 {
+			v.Stored = 0
+		}
+	}
+	return v
+}
+
+// readAt visits the records whose offsets are in wanted, in their order. It leaves out those that no reader can get.
+func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]T, visit func(*replica.Record, T)) error {
+	reader, high := p.Reader(p.Start()), p.High()
+	defer reader.Close()
+	for _, at := range slices.Sorted(maps.Keys(wanted)) {
+		for reader.Seek(max(at, reader.Position())); reader.Position() == at && at < high && ctx.Err() == nil; {
+			chunk, err := reader.Next(high, 1)
+			if gap := replica.Unread(err); gap.Final() {
+				reader.Seek(max(at+1, gap.End))
+				break
+			}
+			if err == nil {
+				err = chunk.Records(func(rec *replica.Record) {
+					if with, is := wanted[rec.Offset]; is {
+						visit(rec, with)
+					}
+				})
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,39 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// endsExpiry reports whether an update would show values of scattered keys that only their age hides. Retention may
+// have deleted their tombstones in other partitions.
+func endsExpiry(st *cluster.Stream, u *cluster.StreamUpdate) bool {
+	was := st.Retention.MaxAge
+	longer := u.Retention != nil && (u.Retention.MaxAge == 0 || u.Retention.MaxAge > was)
+	return replica.Scattered(st) && was > 0 && !st.Sealed && !st.FromBackup() && (longer || u.Seal)
+}
+
+// purgeExpired deletes the records that are past the maximum age, in all partitions up to the same time.
+func (jb *Jobs) purgeExpired(ctx context.Context, st *cluster.Stream) error {
+	now, trusted := jb.Now()
+	if !trusted { // the update may be how an operator saves the records from a wrong clock
+		return nil
+	}
+	before := wire.Start{From: wire.FromTime, Value: uint64(max(now.Add(-st.Retention.MaxAge).UnixMilli(), 0))}
+	e := admin.Erase{ID: unwatched + rand.Text(), Stream: st.ID, Before: &before}
+	if all, err := jb.everywhere(ctx, eraseRequest{Stream: st.ID, Begin: &e}); len(all.Led) < len(st.Partitions) {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+			"the stream was not changed, because its expired values would return, and cannot be deleted now: %v; try again",
+			cmp.Or(err, raft.ErrNotLeader))}
+	}
+	return nil
+}
