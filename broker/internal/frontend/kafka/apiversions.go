@@ -10,7 +10,7 @@ import (
 
 func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
 	for _, key := range slices.Sorted(maps.Keys(requests)) {
-		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MinVersion: requests[key].oldest, MaxVersion: requests[key].newest})
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: requests[key].newest})
 	}
 }
 

@@ -50,8 +50,10 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var (
-	errOldFormat = refused(kerr.UnsupportedVersion, "This client uses a format from before Kafka 0.11. Upgrade it.")
-	errRecords   = refused(kerr.InvalidRecord, "The records of this batch do not match its header.")
+	errFormat = refused(kerr.UnsupportedVersion, "Produce 0 to 2 have the formats from before Kafka 0.11, and later versions have "+
+		"format 2. This client mixes them up. Upgrade it.")
+	errChecksum = refused(kerr.CorruptMessage, "The checksum of this batch is wrong.")
+	errRecords  = refused(kerr.InvalidRecord, "The records of this batch do not match its header.")
 )
 
 // batchTooLarge is the error for a batch with this many bytes, or with more.
@@ -73,19 +75,22 @@ type produced struct {
 	baseTime int64
 	codec    codec
 	records  []byte
+	messages bool // records is a message set. convert sets count and codec
 	emptyKey bool // convert has found a key that is empty, and not null
 }
 
 // parseBatch checks the header and the checksum of b, which must be one batch. The result refers to b.
-func parseBatch(b []byte) (p produced, err error) {
+func parseBatch(b []byte, version int16) (p produced, err error) {
 	be := binary.BigEndian
 	switch {
-	case len(b) > atMagic && b[atMagic] < magic:
-		return p, errOldFormat
+	case len(b) > atMagic && (b[atMagic] < magic) != (version < produceBatches):
+		return p, errFormat
+	case version < produceBatches:
+		return produced{records: b, messages: true}, nil
 	case len(b) < batchHeader || b[atMagic] != magic || int(be.Uint32(b[atLength:])) != len(b)-atLeaderEpoch:
 		return p, refused(kerr.InvalidRecord, "A Produce request must have exactly one batch for each partition, in format 2.")
 	case crc32.Checksum(b[atAttributes:], castagnoli) != be.Uint32(b[atCRC:]):
-		return p, refused(kerr.CorruptMessage, "The checksum of this batch is wrong.")
+		return p, errChecksum
 	case be.Uint16(b[atAttributes:])&attrInTransactions != 0:
 		return p, refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
 	}
@@ -126,10 +131,6 @@ const mostParts = 4
 //
 // Nulls take more room in a native batch. So a full batch of deletions, which clients send with their default settings, becomes several.
 func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
-	raw, err := v.unpack(p.codec, p.records)
-	if err != nil {
-		return nil, err
-	}
 	v.native = v.native[:0]
 	v.builder.Reset(v.native, wire.MaxBatch)
 	finish := func(next int) {
@@ -138,21 +139,15 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		parts = append(parts, v.native[from:])
 		v.builder.Reset(v.native, wire.MaxBatch)
 	}
-	all := fields{b: raw}
-	for i := range p.count {
-		f := fields{b: all.bytes()}
-		r, delta := v.parseRecord(&f)
-		if f.bad || len(f.b) > 0 || delta != int64(i) {
-			return nil, errRecords
-		}
+	add := func(i int, r kafkarecord.Record) error {
 		if r.Time += p.baseTime; r.Time == noTime {
 			r.Time = now
 		}
 		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {
-			return nil, refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
+			return refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
 		}
 		if st.KeepLatest > 0 && r.Key == nil {
-			return nil, refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
+			return refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
 		}
 		p.emptyKey = p.emptyKey || r.Key != nil && len(r.Key) == 0
 		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
@@ -163,19 +158,48 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		}
 		switch {
 		case err == nil:
+			return nil
 		case errors.Is(err, wire.ErrFull):
-			return nil, refused(kerr.MessageTooLarge, "With their subjects, the records of this batch take over %d MiB. Lower batch.size.", mostParts)
+			return refused(kerr.MessageTooLarge, "With their subjects, the records of this batch take over %d MiB. Lower batch.size.", mostParts)
 		case errors.As(err, new(*wire.TooLargeError)):
-			return nil, refused(kerr.MessageTooLarge, "Record %d of this batch is too large: %v", i, err)
+			return refused(kerr.MessageTooLarge, "Record %d of this batch is too large: %v", i, err)
 		default:
-			return nil, refused(kerr.InvalidRecord, "Record %d of this batch: %v", i, err)
+			return refused(kerr.InvalidRecord, "Record %d of this batch: %v", i, err)
 		}
 	}
-	if len(all.b) > 0 {
-		return nil, errRecords
+	if p.messages {
+		err = v.eachMessage(p, add)
+	} else {
+		err = v.eachRecord(p, add)
+	}
+	if err != nil {
+		return nil, err
 	}
 	finish(p.count)
 	return parts, nil
+}
+
+// eachRecord visits the records of a batch, until the first error. Their times are deltas.
+func (v *converter) eachRecord(p *produced, visit func(int, kafkarecord.Record) error) error {
+	raw, err := v.unpack(p.codec, p.records)
+	if err != nil {
+		return err
+	}
+	all := fields{b: raw}
+	for i := range p.count {
+		f := fields{b: all.bytes()}
+		r, delta := v.parseRecord(&f)
+		if f.bad || len(f.b) > 0 || delta != int64(i) {
+			return errRecords
+		}
+		if err := visit(i, r); err != nil {
+			return err
+		}
+	}
+	if len(all.b) > 0 {
+		return errRecords
+	}
+	return nil
 }
 
 // noTime stands for a time that is not known.

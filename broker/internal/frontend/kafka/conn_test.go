@@ -36,7 +36,7 @@ func TestVersions(t *testing.T) {
 			_ = one.Close()
 		}
 	}
-	for _, req := range []kmsg.Request{&kmsg.ConsumerGroupHeartbeatRequest{}, &kmsg.FetchRequest{Version: 3}, &kmsg.MetadataRequest{Version: 12}} {
+	for _, req := range []kmsg.Request{&kmsg.ConsumerGroupHeartbeatRequest{}, &kmsg.FetchRequest{Version: 13}, &kmsg.MetadataRequest{Version: 12}} {
 		c := dialRaw(t, n)
 		c.send(req)
 		c.ended()

@@ -25,6 +25,9 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
 		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, err); err == nil {
 			told.NumPartitions, told.ReplicationFactor = int32(len(st.Partitions)), int16(st.Replicas)
+			if !req.ValidateOnly {
+				told.TopicID = topicID(c.door.Catalog.State(), st)
+			}
 			for _, s := range topicConfigs(c.door.Catalog.State(), st) {
 				told.Configs = append(told.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, ReadOnly: s.ReadOnly, Source: int8(s.Source)})
 			}

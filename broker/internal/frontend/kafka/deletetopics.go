@@ -1,20 +1,47 @@
 package kafka
 
-import "github.com/twmb/franz-go/pkg/kmsg"
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/cluster"
+)
 
 // deleteTopics deletes streams as `tidewire stream rm` does: an operator can undelete them for a while.
 func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 	ctx, cancel := c.changing()
 	defer cancel()
 	find := finder{conn: c}
-	for _, topic := range req.TopicNames {
-		_, err := find.stream(topic)
-		if err == nil {
-			_, err = c.caller.DeleteStream(ctx, topic, false)
+	for _, name := range req.TopicNames { // before version 6
+		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+	}
+	for _, t := range req.Topics {
+		told := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+		st, err := find.deleteTopic(ctx, t)
+		if told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err); err == nil {
+			told.Topic, told.TopicID = &st.Name, topicID(c.door.Catalog.State(), st)
 		}
-		told := kmsg.DeleteTopicsResponseTopic{Topic: &topic}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
 		resp.Topics = append(resp.Topics, told)
 	}
 	c.door.engine.Spread(ctx)
+}
+
+func (f *finder) deleteTopic(ctx context.Context, t kmsg.DeleteTopicsRequestTopic) (*cluster.Stream, error) {
+	name := orEmpty(t.Topic)
+	if t.TopicID == [16]byte{} {
+		if _, err := f.stream(name); err != nil {
+			return nil, err
+		}
+		return f.caller.DeleteStream(ctx, name, false)
+	}
+	if name != "" {
+		return nil, refused(kerr.InvalidRequest, "Give the name of a topic or its id, not both.")
+	}
+	st, err := f.streamWithID(t.TopicID)
+	if err != nil {
+		return nil, err
+	}
+	return f.caller.DeleteStream(ctx, st.Name, false, cluster.WithETag(st.ETag())) // not a newer stream with its name
 }

@@ -68,7 +68,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			told.Partitions[i].Partition = asked.Partition
 			s := source{topic: t.Topic, told: &told.Partitions[i], start: uint64(asked.FetchOffset), next: uint64(asked.FetchOffset), room: int(asked.PartitionMaxBytes)}
 			if s.part, s.err = f.partition(t.Topic, asked.Partition); s.err == nil {
-				s.batch.appendTime = usesLogAppendTime(s.part.Stream())
+				s.batch = fetched{version: req.Version, appendTime: usesLogAppendTime(s.part.Stream())}
 				defer s.part.Followers.Add(wake)()
 			}
 			f.sources = append(f.sources, s)
@@ -183,8 +183,7 @@ func (f *fetching) look(s *source, allowed bool) error {
 	}
 	err := f.read(s, high)
 	p.YieldIfDamaged(err)
-	if s.next > s.start { // the next Fetch meets the error again
-		f.found = f.found || err != nil
+	if s.batch.count > 0 { // the next Fetch meets the error again
 		return nil
 	}
 	if replica.Unread(err).Why == replica.Deleted {
@@ -234,7 +233,7 @@ func (f *fetching) read(s *source, high uint64) error {
 		f.records--
 		return true
 	}
-	for passed := 0; s.next < high && passed < mostPassed; passed++ {
+	for passed := 0; s.next < high && (passed < mostPassed || f.needsRecord(s)); passed++ {
 		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
 		if err == nil {
 			err = chunk.While(visit)
@@ -249,6 +248,11 @@ func (f *fetching) read(s *source, high uint64) error {
 
 // mostPassed is how many reads a source gets in one round. Offsets without records fill no response, and must not keep the others waiting.
 const mostPassed = 64
+
+// needsRecord reports whether the client would repeat its Fetch: in a message set, only a record takes it past a gap.
+func (f *fetching) needsRecord(s *source) bool {
+	return s.batch.version < fetchBatches && s.batch.count == 0 && f.ctx.Err() == nil
+}
 
 // tell fills in the response for a source.
 func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {

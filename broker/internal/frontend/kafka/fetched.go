@@ -18,6 +18,7 @@ import (
 type fetched struct {
 	b          []byte // from the pool
 	count      int    // records in all batches
+	version    int16  // of the Fetch. Before fetchBatches, b is a message set
 	appendTime bool   // the time of each record is its log append time
 
 	// The last batch.
@@ -31,6 +32,9 @@ const attrLogAppendTime = 0x08
 
 // add appends a record, unless the batches would then have more than room bytes.
 func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
+	if f.version < fetchBatches {
+		return f.addMessage(offset, r, room)
+	}
 	timeDelta, offsetDelta, header := r.Time-f.baseTime, int64(offset-f.base), 0
 	if f.count == 0 || f.appendTime && timeDelta != 0 {
 		timeDelta, offsetDelta, header = 0, 0, batchHeader
@@ -45,11 +49,8 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	if header > 0 && f.count > 0 {
 		f.seal(offset)
 	}
+	f.grow(batchHeader + binary.MaxVarintLen32 + size)
 	b := f.b
-	if need := len(b) + batchHeader + binary.MaxVarintLen32 + size; need > cap(b) {
-		b = append(byteslice.Get(2 * need)[:0], b...)
-		byteslice.Put(f.b)
-	}
 	if header > 0 {
 		f.position, f.before, f.base, f.baseTime, f.maxTime = len(b), f.count, offset, r.Time, r.Time
 		b = append(b, make([]byte, batchHeader)...)
@@ -64,13 +65,24 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	return true
 }
 
-// finish returns the batch for the offsets [start, end). If they have no records, it is an empty one with which the client passes over them.
-func (f *fetched) finish(start, end uint64) []byte {
-	if start == end {
-		return []byte{} // not null, which some clients cannot read
+// grow makes room for n more bytes.
+func (f *fetched) grow(n int) {
+	if old := f.b; len(old)+n > cap(old) {
+		f.b = append(byteslice.Get(2 * (len(old) + n))[:0], old...)
+		byteslice.Put(old)
 	}
-	if f.count == 0 {
-		f.b, f.base, f.baseTime, f.maxTime = append(f.b, make([]byte, batchHeader)...), start, noTime, noTime
+}
+
+// finish returns the batch for the offsets [start, end). If they have no records, it is an empty one with which the client passes over them.
+// That one has only the last offset: a batch spans at most 2^31, and an older sarama continues after its first one.
+func (f *fetched) finish(start, end uint64) []byte {
+	switch messages := f.version < fetchBatches; {
+	case start == end, messages && f.count == 0:
+		return []byte{} // not null, which some clients cannot read
+	case messages:
+		return f.b
+	case f.count == 0:
+		f.b, f.base, f.baseTime, f.maxTime = append(f.b, make([]byte, batchHeader)...), end-1, noTime, noTime
 	}
 	f.seal(end)
 	return f.b

@@ -44,13 +44,29 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
+				start, high := int64(confirmed[j].Start()), int64(confirmed[j].High())
 				err := offsetAt(seeking, confirmed[j], asked.Timestamp, one)
 				confirmed[j].YieldIfDamaged(err)
-				one.ErrorCode = c.code(err)
+				if one.ErrorCode = c.code(err); err == nil && req.Version == 0 {
+					one.OldStyleOffsets = offsetList(one.Offset, start, high, int(asked.MaxNumOffsets))
+				}
 			}
 		}
 		confirmed = confirmed[len(t.Partitions):]
 	}
+}
+
+// offsetList is the answer of version 0: offsets in descending order, from each of which a reader misses nothing that
+// it has asked for. found is negative if no record is new enough.
+func offsetList(found, start, high int64, most int) []int64 {
+	if found < 0 {
+		found = high
+	}
+	all := []int64{found}
+	if start < found {
+		all = append(all, start)
+	}
+	return all[:min(len(all), max(most, 0))]
 }
 
 // offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it changes nothing.

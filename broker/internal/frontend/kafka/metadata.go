@@ -27,12 +27,9 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 
 	resp.ClusterID, resp.ControllerID = &d.Identity.ClusterHex, int32(d.Identity.Node) // every node changes streams
 	if req.IncludeClusterAuthorizedOperations {
-		resp.AuthorizedOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationIdempotentWrite
+		resp.AuthorizedOperations = clusterOperations
 	}
-	up := make(map[uint64]bool) // the nodes that this one reaches, and those that lead: clients may reach them all the same
-	for _, server := range d.peers.ConnectedServers() {
-		up[d.replicas.NodeOf(server)] = true
-	}
+	up := d.reachable() // and the nodes that lead: clients may reach them all the same
 	for i, st := range streams {
 		if st == nil {
 			continue
@@ -45,6 +42,18 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	}
 	resp.Brokers = c.brokers(up)
 	c.last = d.Clustered && d.CutOff() // the client then asks another node
+}
+
+// clusterOperations is what every client may do with the cluster, as bits.
+const clusterOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationIdempotentWrite
+
+// reachable returns the nodes that this one reaches.
+func (d *Door) reachable() map[uint64]bool {
+	up := make(map[uint64]bool)
+	for _, server := range d.peers.ConnectedServers() {
+		up[d.replicas.NodeOf(server)] = true
+	}
+	return up
 }
 
 // askedTopics adds the topics to a response, without their partitions. It returns the stream of each, or nil if the topic has an error.

@@ -57,10 +57,10 @@ type storing struct {
 
 func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
 	p := &producing{finder: finder{conn: c}, frame: f, resp: kmsg.ProduceResponse{Version: version}}
-	if version < 3 {
-		p.refusal = errOldFormat
-	} else if id, _ := f.text(); id != "" {
-		p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+	if version >= produceBatches {
+		if id, _ := f.text(); id != "" {
+			p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+		}
 	}
 	acks, timeout := f.int16(), time.Duration(f.int32())*time.Millisecond
 	if acks < -1 || acks > 1 {
@@ -166,11 +166,11 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 	if err != nil {
 		return err
 	}
-	batch, err := parseBatch(packed)
+	batch, err := parseBatch(packed, p.resp.Version)
 	if err != nil {
 		return err
 	}
-	p.client.Published(batch.count, len(packed))
+	defer func() { p.client.Published(batch.count, len(packed)) }() // convert counts the records of a message set
 	err = p.surely(func() (err error) {
 		st = cmp.Or(p.door.Catalog.State().Streams[st.ID], st)
 		s.producer, err = p.caller.Open(&wire.Open{Stream: st.ID, Partition: uint32(number), MapVersion: st.MapVersion, Producer: batch.producer, Epoch: batch.epoch})

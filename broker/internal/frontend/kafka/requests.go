@@ -9,8 +9,8 @@ import (
 
 // request is a kind of request that the door offers.
 type request struct {
-	oldest, newest int16 // versions
-	serve          func(*conn, kmsg.Request, kmsg.Response)
+	newest int16 // it serves all versions up to this one, because some clients send old ones without asking
+	serve  func(*conn, kmsg.Request, kmsg.Response)
 }
 
 // requests has what the door offers. init sets it, because ApiVersions refers to it.
@@ -18,42 +18,43 @@ var requests map[kmsg.Key]request
 
 func init() {
 	requests = map[kmsg.Key]request{
-		kmsg.ApiVersions:      serves(0, 3, (*conn).apiVersions),
-		kmsg.SASLHandshake:    serves(0, 1, (*conn).saslHandshake),
-		kmsg.SASLAuthenticate: serves(0, 2, (*conn).saslAuthenticate),
+		kmsg.ApiVersions:      serves(3, (*conn).apiVersions),
+		kmsg.SASLHandshake:    serves(1, (*conn).saslHandshake),
+		kmsg.SASLAuthenticate: serves(2, (*conn).saslAuthenticate),
 
-		kmsg.Metadata:       serves(0, 11, (*conn).metadata),
-		kmsg.Produce:        {0, 9, nil}, // it refuses 0 to 2, but librdkafka 2.0 compresses only if they are offered
-		kmsg.InitProducerID: serves(0, 4, (*conn).initProducerID),
-		kmsg.Fetch:          serves(4, 12, (*conn).fetch),
-		kmsg.ListOffsets:    serves(1, 6, (*conn).listOffsets),
+		kmsg.Metadata:       serves(11, (*conn).metadata),
+		kmsg.Produce:        {newest: 9}, // next reads it field by field
+		kmsg.InitProducerID: serves(4, (*conn).initProducerID),
+		kmsg.Fetch:          serves(12, (*conn).fetch),
+		kmsg.ListOffsets:    serves(6, (*conn).listOffsets),
 
-		kmsg.FindCoordinator: serves(0, 3, (*conn).findCoordinator),
-		kmsg.JoinGroup:       serves(0, 7, (*conn).joinGroup),
-		kmsg.SyncGroup:       serves(0, 5, (*conn).syncGroup),
-		kmsg.Heartbeat:       serves(0, 4, (*conn).heartbeat),
-		kmsg.LeaveGroup:      serves(0, 4, (*conn).leaveGroup),
-		kmsg.OffsetCommit:    serves(2, 8, (*conn).offsetCommit),
-		kmsg.OffsetFetch:     serves(1, 7, (*conn).offsetFetch),
-		kmsg.OffsetDelete:    serves(0, 0, (*conn).offsetDelete),
-		kmsg.ListGroups:      serves(0, 4, (*conn).listGroups),
-		kmsg.DescribeGroups:  serves(0, 5, (*conn).describeGroups),
-		kmsg.DeleteGroups:    serves(0, 2, (*conn).deleteGroups),
+		kmsg.FindCoordinator: serves(3, (*conn).findCoordinator),
+		kmsg.JoinGroup:       serves(7, (*conn).joinGroup),
+		kmsg.SyncGroup:       serves(5, (*conn).syncGroup),
+		kmsg.Heartbeat:       serves(4, (*conn).heartbeat),
+		kmsg.LeaveGroup:      serves(4, (*conn).leaveGroup),
+		kmsg.OffsetCommit:    serves(8, (*conn).offsetCommit),
+		kmsg.OffsetFetch:     serves(7, (*conn).offsetFetch),
+		kmsg.OffsetDelete:    serves(0, (*conn).offsetDelete),
+		kmsg.ListGroups:      serves(4, (*conn).listGroups),
+		kmsg.DescribeGroups:  serves(5, (*conn).describeGroups),
+		kmsg.DeleteGroups:    serves(2, (*conn).deleteGroups),
 
-		kmsg.CreateTopics:            serves(0, 6, (*conn).createTopics),
-		kmsg.DeleteTopics:            serves(0, 5, (*conn).deleteTopics),
-		kmsg.CreatePartitions:        serves(0, 3, (*conn).createPartitions),
-		kmsg.DeleteRecords:           serves(0, 2, (*conn).deleteRecords),
-		kmsg.DescribeConfigs:         serves(0, 4, (*conn).describeConfigs),
-		kmsg.DescribeLogDirs:         serves(0, 4, (*conn).describeLogDirs),
-		kmsg.AlterConfigs:            serves(0, 2, (*conn).alterConfigs),
-		kmsg.IncrementalAlterConfigs: serves(0, 1, (*conn).incrementalAlterConfigs),
+		kmsg.CreateTopics:            serves(7, (*conn).createTopics),
+		kmsg.DeleteTopics:            serves(6, (*conn).deleteTopics),
+		kmsg.CreatePartitions:        serves(3, (*conn).createPartitions),
+		kmsg.DeleteRecords:           serves(2, (*conn).deleteRecords),
+		kmsg.DescribeCluster:         serves(0, (*conn).describeCluster),
+		kmsg.DescribeConfigs:         serves(4, (*conn).describeConfigs),
+		kmsg.DescribeLogDirs:         serves(4, (*conn).describeLogDirs),
+		kmsg.AlterConfigs:            serves(2, (*conn).alterConfigs),
+		kmsg.IncrementalAlterConfigs: serves(1, (*conn).incrementalAlterConfigs),
 	}
 }
 
 // serves makes a request of a method that fills in a response. The method may block.
-func serves[Q kmsg.Request, A kmsg.Response](oldest, newest int16, serve func(*conn, Q, A)) request {
-	return request{oldest, newest, func(c *conn, req kmsg.Request, resp kmsg.Response) { serve(c, req.(Q), resp.(A)) }}
+func serves[Q kmsg.Request, A kmsg.Response](newest int16, serve func(*conn, Q, A)) request {
+	return request{newest, func(c *conn, req kmsg.Request, resp kmsg.Response) { serve(c, req.(Q), resp.(A)) }}
 }
 
 const (
@@ -90,10 +91,10 @@ func (c *conn) next() (answer, error) {
 		f.skip(f.left)
 		return c.olderAPIVersions(correlation), f.err
 	case !offered:
-		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire does not offer the request %s (%d).", key.Name(), key)
-	case version < kind.oldest || version > kind.newest:
-		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire offers %s in the versions %d to %d, and this client sent version %d. "+
-			"Let it ask for the versions, or set its Kafka version to one from 0.11 to 2.8.", key.Name(), kind.oldest, kind.newest, version)
+		return answer{}, notOffered(key)
+	case version < 0 || version > kind.newest:
+		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire offers %s in the versions 0 to %d, and this client sent version %d. "+
+			"Let it ask for the versions, or set its Kafka version to 2.8.", key.Name(), kind.newest, version)
 	}
 	if err := c.admit(key); err != nil {
 		return answer{}, err

@@ -3,6 +3,9 @@ package kafka
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -21,4 +24,22 @@ func topicID(state *cluster.State, st *cluster.Stream) (id [16]byte) {
 	id[0] = id[0]&0x7f | 1 // Kafka reserves the ids 0 and 1, and avoids those that start with a dash in base64
 	binary.BigEndian.PutUint64(id[8:], st.ID)
 	return id
+}
+
+// streamWithID returns the stream of a topic id. A stream that the client may not see is unknown.
+func (f *finder) streamWithID(id [16]byte) (st *cluster.Stream, err error) {
+	err = f.surely(func() error {
+		state := f.door.Catalog.State()
+		if known := state.Streams[binary.BigEndian.Uint64(id[8:])]; known != nil {
+			if living, err := f.caller.Stream(state, known.Name); err == nil && topicID(state, living) == id {
+				st = living
+				return nil
+			}
+		}
+		return cluster.ErrUnknownStream
+	})
+	if errors.Is(err, cluster.ErrUnknownStream) {
+		err = refused(kerr.UnknownTopicID, "No topic has the id %x. List the topics again.", id)
+	}
+	return st, err
 }

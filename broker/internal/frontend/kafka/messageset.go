@@ -1,0 +1,132 @@
+package kafka
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Before Kafka 0.11, a message set took the place of a batch. Programs with sarama still use it if they name such a
+// version, as Telegraf does by default. It is a sequence of messages, which have no headers. Integers are big-endian.
+//
+//	 0  Offset      i64
+//	 8  Length      i32  bytes that follow this field
+//	12  CRC         u32  CRC-32 (IEEE) of every byte that follows this field
+//	16  Magic       i8   0 or 1
+//	17  Attributes  i8   as in a batch. The value of a compressed message is a set of uncompressed ones
+//	18  Time        i64  only with Magic 1
+//	    Key, Value       each after its length, an i32 that is -1 for null
+const (
+	atMessageCRC = 12
+	leastMessage = 26 // bytes
+
+	produceBatches, fetchBatches = 3, 4 // the first versions with batches
+	fetchTimes                   = 2    // the first version with Magic 1
+)
+
+var errMessages = refused(kerr.InvalidRecord, "This message set is empty or malformed.")
+
+// eachMessage is eachRecord for a message set.
+func (v *converter) eachMessage(p *produced, visit func(int, kafkarecord.Record) error) error {
+	p.count = 0
+	plain := func(r kafkarecord.Record, c codec) error {
+		if c != uncompressed {
+			return errMessages
+		}
+		p.count++
+		return visit(p.count-1, r)
+	}
+	unpacked := 0
+	return parseMessages(p.records, func(r kafkarecord.Record, c codec) error {
+		if c == uncompressed {
+			return plain(r, c)
+		}
+		raw, err := v.unpack(c, r.Value)
+		if err != nil {
+			return err
+		}
+		if p.codec, unpacked = c, unpacked+len(raw); unpacked > wire.MaxBatch {
+			return batchTooLarge(unpacked, true)
+		}
+		return parseMessages(raw, plain)
+	})
+}
+
+// parseMessages checks and visits the messages of a set, until the first error. They refer to set.
+func parseMessages(set []byte, visit func(kafkarecord.Record, codec) error) error {
+	for all := (fields{b: set}); ; {
+		all.take(atLength) // the log chooses the offset
+		m := fields{b: all.fixedBytes()}
+		sum := uint32(m.fixed(4))
+		summed := m.b
+		format, attributes := m.fixed(1), m.fixed(1)
+		r := kafkarecord.Record{Time: noTime}
+		if format == 1 {
+			r.Time = int64(m.fixed(8))
+		}
+		r.Key, r.Value = m.fixedBytes(), m.fixedBytes()
+		switch {
+		case all.bad || m.bad || len(m.b) > 0 || format >= magic:
+			return errMessages
+		case crc32.ChecksumIEEE(summed) != sum:
+			return errChecksum
+		}
+		if err := visit(r, codec(attributes&attrCompression)); err != nil || len(all.b) == 0 {
+			return err
+		}
+	}
+}
+
+// fixed reads a big-endian number of n bytes.
+func (f *fields) fixed(n int64) (v uint64) {
+	for _, b := range f.take(n) {
+		v = v<<8 | uint64(b)
+	}
+	return v
+}
+
+// fixedBytes is bytes with an i32 as the length.
+func (f *fields) fixedBytes() []byte {
+	if n := int32(f.fixed(4)); n != -1 {
+		return f.take(int64(n))
+	}
+	return nil
+}
+
+// addMessage is add for a message set.
+func (f *fetched) addMessage(offset uint64, r *kafkarecord.Record, room int) bool {
+	be, size, timed := binary.BigEndian, leastMessage+len(r.Key)+len(r.Value), f.version >= fetchTimes
+	if timed {
+		size += 8
+	}
+	if len(f.b)+size > room {
+		return false
+	}
+	f.grow(size)
+	b := be.AppendUint32(be.AppendUint64(f.b, offset), uint32(size-atMessageCRC))
+	switch b = be.AppendUint32(b, 0); {
+	case !timed:
+		b = append(b, 0, 0)
+	case f.appendTime:
+		b = be.AppendUint64(append(b, 1, attrLogAppendTime), uint64(r.Time))
+	default:
+		b = be.AppendUint64(append(b, 1, 0), uint64(r.Time))
+	}
+	b = appendFixedBytes(appendFixedBytes(b, r.Key), r.Value)
+	m := b[len(f.b):]
+	be.PutUint32(m[atMessageCRC:], crc32.ChecksumIEEE(m[atMagic:]))
+	f.b, f.count = b, f.count+1
+	return true
+}
+
+func appendFixedBytes(dst, b []byte) []byte {
+	length := len(b)
+	if b == nil {
+		length = -1
+	}
+	return append(binary.BigEndian.AppendUint32(dst, uint32(length)), b...)
+}
