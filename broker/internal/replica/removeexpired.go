@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -13,8 +14,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// expiryNote is how long the client waits until it sends its first batch with records that expire again.
-const expiryNote = 20 * time.Millisecond
+// ErrExpiryNotNoted refuses a batch until ExpectExpiry has taken effect.
+var ErrExpiryNotNoted = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 20 * time.Millisecond,
+	Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
 
 // ExpectExpiry has the partition note that it has records that expire. Until that is committed, their batches are refused: a new leader would not know
 // of them. It runs on a loop.
@@ -31,8 +33,7 @@ func (p *Partition) ExpectExpiry() error {
 	}) {
 		e.asking.Store(false)
 	}
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: expiryNote,
-		Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
+	return cmp.Or(p.CheckLeads(), error(ErrExpiryNotNoted))
 }
 
 // NoteExpiry does what ExpectExpiry does for records that are restored, and waits until it is committed. Their stream may have got tiering after them.

@@ -323,3 +323,11 @@ func TestTimestampInMicrosecondsIsRefused(t *testing.T) {
 	b.FirstTimestamp = 1_700_000_000_000_000
 	c.refuses("orders", b, kerr.InvalidTimestamp, "outside the years 1 to 9999")
 }
+
+// A refusal would lose the record with acks=0, and make an older sarama send its batches out of order.
+func TestFirstRecordWithATTLNeedsNoRetry(t *testing.T) {
+	t.Parallel()
+	c := dialRaw(t, loneNode(t))
+	c.create("a", 1)
+	c.stores("a", batchOf(kmsg.Record{Headers: []kmsg.Header{{Key: "Tidewire-TTL", Value: []byte("3600000")}}}), 0)
+}
