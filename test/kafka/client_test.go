@@ -14,6 +14,7 @@ type client struct {
 	name       string
 	codecs     []string // names as in Kafka's compression.type
 	idempotent bool
+	noHeaders  bool // it uses a format from before Kafka 0.11
 
 	// produce returns when all records are acknowledged. The client chooses their partitions by their keys.
 	produce func(ctx context.Context, a access, topic, codec string, records []record) error

@@ -272,11 +272,15 @@ func (s *scenario) catchUp(t *testing.T) {
 // check compares the records that have come since its last call with those that were sent: each key has them once, and in order.
 func (s *scenario) check(t *testing.T) {
 	t.Helper()
+	header := headerName + "=" + headerValue
+	if s.noHeaders {
+		header = ""
+	}
 	for len(s.came) > 0 {
 		r := <-s.came
 		switch due := s.sent[r.key][s.matched[r.key]:]; {
 		case r.offset < s.next[r.partition] && s.repeats:
-		case r.offset < s.next[r.partition] || len(due) == 0 || r.value != due[0] || r.header != headerName+"="+headerValue:
+		case r.offset < s.next[r.partition] || len(due) == 0 || r.value != due[0] || r.header != header:
 			t.Fatalf("after the offsets %v and %d records of its key came %+v", s.next, s.matched[r.key], r)
 		default:
 			s.matched[r.key]++
