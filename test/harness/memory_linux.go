@@ -40,15 +40,15 @@ func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 				}
 			}
 		case f[1] == "": // version 2: only the root can have both processes and controllers for its children
-			c, err := os.ReadFile("/sys/fs/cgroup/cgroup.controllers")
+			c, err := os.ReadFile("/sys/fs/cgroup/cgroup.subtree_control")
 			if err == nil && strings.Contains(string(c), "memory") {
-				_ = os.WriteFile("/sys/fs/cgroup/cgroup.subtree_control", []byte("+memory"), 0)
 				g.dir, g.v2 = "/sys/fs/cgroup", true
 			}
 		}
 	}
 	if g.dir == "" {
-		t.Fatal("the test needs a cgroup memory controller: mount version 1 at /sys/fs/cgroup/memory, or version 2 at /sys/fs/cgroup")
+		t.Fatal("the test needs a cgroup memory controller: mount version 1 at /sys/fs/cgroup/memory, or with version 2, " +
+			"write +memory to /sys/fs/cgroup/cgroup.subtree_control")
 	}
 	const prefix = "tidewire-test-"
 	if old, err := filepath.Glob(filepath.Join(g.dir, prefix+"*")); err == nil {
