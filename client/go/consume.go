@@ -23,13 +23,17 @@ type position struct {
 	stream string
 	next   atomic.Uint64 // offset of the next record to deliver
 
+	created atomic.Int64 // of the stream that next refers to
+
 	// For checkRestored. Only the iterating goroutine uses them.
-	deleted bool
-	created int64 // of the stream that next refers to
+	unchecked bool
+	checked   chan error // the result of the running check; nil: none runs
+	via       *conn      // over which the last frame came
 
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position
 	seenTime int64
+	edited   bool // the application may have passed matching records since that run
 }
 
 func (p *positions) get(key partitionKey) *position {
@@ -56,7 +60,7 @@ func (s *Subscription) Positions() []Position {
 	defer s.positions.mu.Unlock()
 	out := make([]Position, 0, len(s.positions.m))
 	for _, p := range s.positions.m {
-		out = append(out, p.public())
+		out = append(out, p.public(s.filter))
 	}
 	sort.Slice(out, func(i, j int) bool {
 		if out[i].StreamID != out[j].StreamID {
@@ -338,11 +342,11 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 				return true, context.Cause(ctx)
 			}
 			pos = c.s.positions.add(key, name, c.header.First)
-			pos.created = c.s.c.topology.created(key.stream)
+			pos.created.Store(c.s.c.topology.created(key.stream))
 		}
 		c.pos = pos
 	}
-	if err := c.checkRestored(it.created); err != nil {
+	if err := c.checkRestored(ctx, &it); err != nil {
 		c.putBack(it)
 		return true, err
 	}
@@ -445,6 +449,7 @@ func (c *cursor) unreadable(err error) error {
 	err = fmt.Errorf("tidewire: the records of %s/%d from offset %d to %d were published malformed: %w", c.pos.stream, c.header.Partition,
 		max(c.base, c.pos.next.Load()), end-1, publicError(err))
 	c.base = end
+	c.pos.see(&c.run)
 	c.pos.next.Store(max(end, c.pos.next.Load()))
 	return &unreadableError{err}
 }

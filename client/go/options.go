@@ -245,7 +245,8 @@ func (f subscribeFunc) subscribe(c *subscribeConfig) { f(c) }
 // If a stream was restored from a backup or an older copy, it may have other records at these offsets than the
 // application had. Subscribe then returns ErrOtherRecords, whose Value is the offset from which on all records are new
 // to the application. If a restored stream has another number, but the records that the application had, the
-// application continues there.
+// application continues there. Any other new stream with the name begins at its first record. Subscribe waits for
+// the partitions to answer this check, until its context ends.
 func FromPositions(positions []Position) SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.positions, c.saved = slices.Clone(positions), true })
 }

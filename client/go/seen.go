@@ -3,11 +3,9 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -16,15 +14,19 @@ import (
 func (p *position) see(run *wire.Run) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.seen, p.seenTime = run.Base, int64(run.Time)
+	p.seen, p.seenTime, p.edited = run.Base, int64(run.Time), false
 }
 
-func (p *position) public() Position {
-	out := Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load()}
+func (p *position) public(filter string) Position {
+	out := Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load(),
+		StreamCreated: p.created.Load()}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.seen < out.Offset { // the iteration may be about to deliver the next record
 		out.Seen, out.SeenTime = p.seen, p.seenTime
+	}
+	if out.checkable() && !p.edited {
+		out.Checksum = out.checksum(filter)
 	}
 	return out
 }
@@ -37,7 +39,7 @@ func (p *positions) noteDeletion(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, pos := range p.m {
-		pos.deleted = pos.deleted || strings.Contains(err.Error(), strconv.Quote(pos.stream))
+		pos.unchecked = pos.unchecked || strings.Contains(err.Error(), strconv.Quote(pos.stream))
 	}
 }
 
@@ -49,115 +51,132 @@ func (t *topology) created(id uint64) int64 {
 	return 0
 }
 
-// checkRestored checks the position in a stream that was deleted or created again, before a frame moves it. The stream
-// may have been restored from an older backup, so that new records have offsets that the iteration has passed.
-func (c *cursor) checkRestored(created int64) (err error) {
+// noteConnection notes over which connection the subscription has begun.
+func (s *Subscription) noteConnection() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, pos := range s.positions.m {
+		if s.main != nil {
+			pos.via = s.main.cn
+		}
+	}
+}
+
+// checkRestored checks a position before a frame moves it, if the stream may have become an older copy meanwhile: it was
+// deleted or created again, or a standalone node may have restarted with other files. If ctx ends, the check continues
+// for the next iteration.
+func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 	pos, client := c.pos, c.s.c
-	if !pos.deleted && created <= pos.created || c.header.Next <= pos.next.Load() {
+	if pos.via != it.from.cn {
+		standalone := it.created != 0 && !client.topology.hasSeveralNodes()
+		pos.unchecked = pos.unchecked || standalone && pos.via != nil
+		pos.via = it.from.cn
+	}
+	pos.unchecked = pos.unchecked || it.created > pos.created.Load()
+	if !pos.unchecked || c.header.Next <= pos.next.Load() {
 		return nil
 	}
-	asking, cancel := context.WithTimeout(client.ctx, checkTimeout) // short iterations would never finish the check
-	defer cancel()
-	if p := pos.public(); p.SeenTime != 0 {
-		err = client.checkPosition(asking, c.s.filter, &p)
-	} else if pos.created != 0 {
-		err = client.checkUnread(asking, c.s.filter, &p, pos.created)
+	if pos.checked == nil {
+		pos.checked = c.s.startCheck(pos)
 	}
-	if errors.Is(err, ErrOtherRecords) {
+	select {
+	case err := <-pos.checked:
+		pos.checked, pos.unchecked = nil, err != nil
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// startCheck checks a position in the background, until the subscription ends.
+func (s *Subscription) startCheck(pos *position) chan error {
+	c, p, result := s.c, pos.public(s.filter), make(chan error, 1)
+	ctx, cancel := context.WithCancelCause(context.Background())
+	go func() {
+		select {
+		case <-s.done:
+			cancel(s.err)
+		case <-ctx.Done():
+		}
+	}()
+	if !c.spawn(func() {
+		defer cancel(nil)
+		streams, err := c.currentStreams(ctx, wire.Metadata{Select: wire.SelectStream, Name: p.Stream})
+		if st := streams[p.Stream]; st != nil && st.id == p.StreamID { // otherwise it is deleted, and has nothing to skip
+			err = c.checkPosition(ctx, st, s.filter, &p)
+		}
+		if err == nil {
+			pos.created.Store(p.StreamCreated)
+		}
+		result <- err
+	}) {
+		cancel(nil)
+		result <- ErrClosed
+	}
+	return result
+}
+
+// resume checks saved positions, and begins the subscription at them. A position whose stream is missing is checked
+// when that returns.
+func (s *Subscription) resume(ctx context.Context, saved []Position) (err error) {
+	var streams map[string]*stream
+	if slices.ContainsFunc(saved, Position.checkable) {
+		if streams, err = s.c.currentStreams(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil {
+			return err
+		}
+	}
+	saved = slices.Clone(saved)
+	listed := make(map[partitionKey]bool)
+	for _, p := range saved {
+		listed[partitionKey{p.StreamID, p.Partition}] = true
+	}
+	in := make([]*stream, len(saved)) // nil: not checked
+	err = inParallel(ctx, len(saved), func(ctx context.Context, i int) error {
+		p := &saved[i]
+		st := streams[p.Stream]
+		if st == nil || !p.checkable() || st.id != p.StreamID && listed[partitionKey{st.id, p.Partition}] {
+			return nil
+		}
+		err := s.c.checkPosition(ctx, st, s.filter, p)
+		if errors.Is(err, ErrUnknownStream) || errors.Is(err, ErrUnknownPartition) {
+			return nil
+		}
+		in[i] = st
+		return err
+	})
+	if err != nil {
 		return err
 	}
-	pos.deleted, pos.created = false, max(pos.created, created)
+	for i, p := range saved {
+		pos := s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
+		pos.created.Store(p.StreamCreated)
+		pos.seen, pos.seenTime, pos.edited = p.Seen, p.SeenTime, p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
+		pos.unchecked = p.checkable() && in[i] == nil
+		if st := in[i]; st != nil && st.id != p.StreamID {
+			s.successors = append(s.successors, partitionKey{st.id, p.Partition})
+		}
+	}
 	return nil
 }
 
-// checkUnread checks a position before which the application has had no record. created is that of its stream.
-func (c *Client) checkUnread(ctx context.Context, filter string, p *Position, created int64) error {
-	_, err := c.Stream(ctx, p.Stream)
-	st := c.topology.byID(p.StreamID)
-	if err != nil || st == nil || st.created.Load() == created {
-		return err
-	}
-	next, err := c.offsetSince(ctx, st, p.Partition, filter, wire.Start{From: wire.FromTime, Value: uint64(st.created.Load())})
-	if err != nil || next >= p.Offset {
-		return err
-	}
-	return otherRecords(p, next)
-}
-
-// checkTimeout is how long the check of a position may take. Without an answer, the position counts.
-const checkTimeout = 5 * time.Second
-
-// checkPositions returns the positions for the streams as they are now. It compares the records that the application
-// has had with those of the stream.
-func (c *Client) checkPositions(ctx context.Context, filter string, saved []Position) ([]Position, error) {
-	out := slices.Clone(saved)
-	return out, inParallel(ctx, len(out), func(ctx context.Context, i int) error {
-		if out[i].SeenTime == 0 {
-			return nil
+// currentStreams asks for the streams that are not deleted, and returns them by name.
+func (c *Client) currentStreams(ctx context.Context, m wire.Metadata) (map[string]*stream, error) {
+	for attempt := 0; ; attempt++ {
+		top, err := c.metadata(ctx, m)
+		switch {
+		case errors.Is(err, ErrUnknownStream):
+			return nil, nil
+		case err == nil:
+			streams := make(map[string]*stream)
+			for i := range top.Streams {
+				if info := &top.Streams[i]; info.Bits&wire.StreamDeleted == 0 {
+					streams[info.Name] = c.topology.byID(info.ID)
+				}
+			}
+			return streams, nil
 		}
-		asking, cancel := context.WithTimeout(ctx, checkTimeout)
-		defer cancel()
-		err := c.checkPosition(asking, filter, &out[i])
-		if errors.Is(err, ErrOtherRecords) || ctx.Err() != nil {
-			return err
+		if err = c.retry(ctx, attempt, false, err); err != nil {
+			return nil, err
 		}
-		return nil
-	})
-}
-
-func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) error {
-	st, err := c.streamByName(ctx, p.Stream)
-	if err != nil {
-		return err
 	}
-	there, known, err := c.seen(ctx, st, filter, p, wire.ReadCommitted)
-	if err == nil && !there { // the replica may only be behind
-		there, known, err = c.seen(ctx, st, filter, p, wire.ReadLinearizable)
-	}
-	switch {
-	case err != nil:
-		return err
-	case st.id != p.StreamID:
-		if there { // the stream was restored, and has another number now
-			p.StreamID = st.id
-		}
-		return nil
-	case there || !known:
-		return nil
-	}
-	next, err := c.offsetSince(ctx, st, p.Partition, filter, wire.Start{From: wire.FromTime, Value: uint64(p.SeenTime)})
-	if err != nil {
-		return err
-	}
-	return otherRecords(p, next)
-}
-
-func otherRecords(p *Position, next uint64) error {
-	return &Error{Code: wire.CodeOffsetRange, Value: next, Err: ErrOtherRecords, Message: fmt.Sprintf(
-		"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: continue at offset %d, from where on the application had none of the records",
-		p.Stream, p.Partition, p.Offset, next)}
-}
-
-// seen reports whether the stream has the record that the application has had. If that record was deleted, or cannot be
-// read, known is false.
-func (c *Client) seen(ctx context.Context, st *stream, filter string, p *Position, read wire.Read) (there, known bool, err error) {
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1,
-		Read: read, Filter: filter})
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeOffsetRange {
-		return false, e.Value <= p.Seen, nil // Value is the end of the partition, and not its start
-	}
-	if err != nil {
-		return false, false, err
-	}
-	if got.HighWatermark <= p.Seen {
-		return false, true, nil
-	}
-	if len(got.runs) == 0 {
-		return false, false, nil
-	}
-	run, _, err := wire.NextRun(got.runs)
-	if err != nil || run.Base > p.Seen {
-		return false, false, err
-	}
-	return run.Time == uint64(p.SeenTime), true, nil
 }

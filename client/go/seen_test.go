@@ -25,8 +25,10 @@ func TestSavedPositionAtReplicaThatLags(t *testing.T) {
 			}
 			if lost {
 				p.send(recordsFrame(corr, 0, 41, 41))
-				corr, _ = p.fetch() // where to continue
-				p.send(recordsFrame(corr, 0, 41, 41))
+				for range 2 { // where to continue, at any replica and at a current one
+					corr, _ = p.fetch()
+					p.send(recordsFrame(corr, 0, 41, 41))
+				}
 			} else {
 				p.send(recordsFrame(corr, 0, 41, 42, newBatch("41")))
 				p.metadata(orders(1))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -30,9 +31,9 @@ type startPoint struct {
 	offset uint64
 }
 
-func (s *Subscription) startAt(key partitionKey, stream string, offset uint64) {
+func (s *Subscription) startAt(key partitionKey, stream string, offset uint64) *position {
 	s.received[key] = offset
-	s.positions.add(key, stream, offset)
+	return s.positions.add(key, stream, offset)
 }
 
 // resolveStart finds the offset at which to begin in each existing partition. It does this only once. When the
@@ -105,7 +106,7 @@ func inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) e
 func (s *Subscription) findStart(ctx context.Context, at *startPoint) error {
 	p := &at.info
 	switch {
-	case s.start.From == wire.FromFirst:
+	case s.start.From == wire.FromFirst, slices.Contains(s.successors, at.key):
 		at.offset = p.Start
 		return nil
 	case s.start.From == wire.FromOffset:

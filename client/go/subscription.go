@@ -16,20 +16,6 @@ import (
 // defaultWindow is how many bytes the nodes may send ahead of the application.
 const defaultWindow = 4 << 20
 
-// Position says where reading continues in one partition. An application saves it and gives it to FromPositions, to
-// continue exactly there.
-type Position struct {
-	Stream    string `json:"stream"`
-	StreamID  uint64 `json:"stream_id"` // identifies the stream: a later stream with the same name has another id
-	Partition uint32 `json:"partition"`
-	Offset    uint64 `json:"offset"` // of the next record
-
-	// Seen and SeenTime describe a record that the application has had before. With them, FromPositions notices if the
-	// stream was restored from an older copy and has other records there now. They may be 0.
-	Seen     uint64 `json:"seen,omitempty"`      // offset of that record
-	SeenTime int64  `json:"seen_time,omitempty"` // when the broker stored it, Unix ms
-}
-
 type partitionKey struct {
 	stream    uint64
 	partition uint32
@@ -72,6 +58,8 @@ type Subscription struct {
 	cursor  cursor     // guarded by reading
 
 	positions positions
+	// successors are partitions of new streams with the name of one in a saved position. They begin at their first record.
+	successors []partitionKey
 }
 
 // item is one RECORDS frame, or an error that came instead.
@@ -118,12 +106,8 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 	}
 	s.cursor.s = s
 	s.positions.m = make(map[partitionKey]*position)
-	saved, err := c.checkPositions(ctx, filter, cfg.positions)
-	if err != nil {
+	if err := s.resume(ctx, cfg.positions); err != nil {
 		return nil, err
-	}
-	for _, p := range saved {
-		s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
 	}
 	for attempt := 0; ; attempt++ {
 		err := s.resolveStart(ctx)
@@ -135,7 +119,9 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		}
 	}
 	for key, pos := range s.positions.m {
-		pos.created = c.topology.created(key.stream)
+		if !pos.unchecked {
+			pos.created.CompareAndSwap(0, c.topology.created(key.stream))
+		}
 	}
 	c.mu.Lock()
 	if c.subs == nil || c.closing {
@@ -147,6 +133,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 	for attempt := 0; ; attempt++ {
 		err := s.openOnce(ctx)
 		if err == nil {
+			s.noteConnection()
 			return s, nil
 		}
 		if err = c.retry(ctx, attempt, false, err); err != nil {

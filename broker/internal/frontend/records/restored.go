@@ -1,20 +1,17 @@
 package records
 
 import (
-	"context"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// An older copy of a stream reuses the offsets that it lacks: a restored backup, a copy of a data directory, or a promoted
-// mirror. All records before a position were stored by its valid_time. So if a partition has a later record before the
-// position, the reader never had that record.
+// All records before a position were stored by its valid_time. With that time, client.Client.FirstUnread finds the
+// records that the reader would skip in an older copy of the stream.
 
 // ValidTime returns the valid_time of a reader in a stream, after it has passed the records stored up to a time. before
 // is the previous value, and nil at first. The result is nil while the cluster may have nodes that refuse an event id
@@ -56,34 +53,4 @@ func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
 		return p.ValidTime
 	}
 	return timestamppb.New(time.UnixMilli(diverged))
-}
-
-// firstUnread returns the offset of a position, or that of the first record before it that its reader never had. It
-// waits while the partition is down. After a final error the position counts, and the subscription reports that error.
-func firstUnread(ctx context.Context, c *client.Client, filter string, p *logv1.Position) uint64 {
-	first, err := firstAfter(ctx, c, p, client.Matching(filter))
-	if err == nil && first < p.Offset { // the replica may only lag
-		first, err = firstAfter(ctx, c, p, client.Matching(filter), client.Linearizable())
-	}
-	if err != nil {
-		return p.Offset
-	}
-	return min(first, p.Offset)
-}
-
-// firstAfter returns the offset of the first matching record stored after the valid_time, or the end of the partition.
-// It stops looking at the position.
-func firstAfter(ctx context.Context, c *client.Client, p *logv1.Position, options ...client.FetchOption) (uint64, error) {
-	for from := client.FromTime(p.ValidTime.AsTime().Add(time.Millisecond)); ; {
-		got, err := c.Fetch(ctx, p.Stream, p.Partition, append(options, from, client.MaxBytes(1))...)
-		switch {
-		case err != nil:
-			return 0, err
-		case len(got.Records) > 0:
-			return got.Records[0].Offset, nil
-		case got.Next >= min(p.Offset, got.HighWatermark):
-			return got.Next, nil
-		}
-		from = client.FromOffset(got.Next)
-	}
 }

@@ -24,7 +24,7 @@ const (
 	lateCheckWait = 10 * time.Second // after it has answered the subscription
 )
 
-// checks are the saved positions of a reader that firstUnread has not confirmed. Such a position does not move, and the
+// checks are the saved positions of a reader that FirstUnread has not confirmed. Such a position does not move, and the
 // reader gets no records of its partition. If a check moves one back, the reader subscribes again.
 type checks struct {
 	mu        sync.Mutex
@@ -58,7 +58,10 @@ func (s *Service) resume(ctx context.Context, c *client.Client, filter string, s
 		}
 		out = append(out, client.Position{Stream: p.Stream, StreamID: p.StreamId, Partition: p.Partition, Offset: p.Offset})
 		switch st := state.Streams[p.StreamId]; {
-		case p.ValidTime == nil, p.Offset == 0, st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
+		case p.ValidTime == nil, p.Offset == 0:
+		case st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
+			// This node may lag, or the stream may return. The subscription then checks the position.
+			out[len(out)-1].StreamCreated = p.StreamCreateTime.AsTime().UnixMilli()
 		case st.FromBackup() && st.Created >= s.ValidHere(p).AsTime().UnixMilli():
 			return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 				Message: "stream " + st.Name + " is being restored from a backup: try again"}
@@ -67,7 +70,11 @@ func (s *Service) resume(ctx context.Context, c *client.Client, filter string, s
 			p.ValidTime, p.StreamCreateTime = s.ValidHere(p), s.CreateTime(st.ID)
 			if k := f.checks.add(p); k != nil {
 				spawn(func() {
-					if first := firstUnread(ctx, c, filter, p); ctx.Err() == nil {
+					switch first, err := c.FirstUnread(ctx, filter, p.Stream, p.Partition, p.Offset, p.ValidTime.AsTime()); {
+					case ctx.Err() != nil:
+					case err != nil:
+						f.end(wireError(err))
+					default:
 						f.checks.end(k, first)
 					}
 				})

@@ -108,8 +108,8 @@ func (s *streams) rewound(positions []client.Position, unsent client.Position) [
 		if p.StreamID == unsent.StreamID && p.Partition == unsent.Partition {
 			p.Offset = unsent.Offset
 		}
-		if st := now.Streams[p.StreamID]; st == nil || st.Created <= p.SeenTime { // only a restored stream needs the check
-			p.Seen, p.SeenTime = 0, 0
+		if st := now.Streams[p.StreamID]; st != nil && st.Created == p.StreamCreated { // only a restored stream needs the check
+			p.Seen, p.SeenTime, p.StreamCreated = 0, 0, 0
 		}
 		all[place{p.StreamID, p.Partition}] = p
 	}

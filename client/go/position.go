@@ -1,0 +1,192 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// An older copy of a stream reuses the offsets that it lacks: a restored backup, a copy of a data directory, or a promoted
+// mirror. A reader that has passed those offsets would skip the new records. So a position is stale if a matching record
+// before it was stored after its time, or if it lies beyond the end. firstUnread decides that, for all protocols.
+
+// Position says where reading continues in one partition. An application saves it and gives it to FromPositions, to
+// continue exactly there.
+type Position struct {
+	Stream    string `json:"stream"`
+	StreamID  uint64 `json:"stream_id"` // identifies the stream: a later stream with the same name has another id
+	Partition uint32 `json:"partition"`
+	Offset    uint64 `json:"offset"` // of the next record
+
+	// Seen and SeenTime describe a record that the application has had before. With them, FromPositions notices if the
+	// stream was restored from an older copy and has other records there now. They may be 0.
+	Seen     uint64 `json:"seen,omitempty"`      // offset of that record
+	SeenTime int64  `json:"seen_time,omitempty"` // when the broker stored it, Unix ms
+
+	// With these, FromPositions also notices a restore if the application has had no record of the partition, or none
+	// since the copy was made. They may be 0.
+	StreamCreated int64  `json:"stream_created,omitempty"` // when this copy of the stream was created or restored, Unix ms
+	Checksum      uint32 `json:"checksum,omitempty"`       // shows whether the application has changed Offset or its filter
+}
+
+// checkable reports whether the position has more than an offset.
+func (p Position) checkable() bool { return p.SeenTime != 0 || p.StreamCreated != 0 }
+
+func (p Position) checksum(filter string) uint32 {
+	return crc32.ChecksumIEEE(binary.LittleEndian.AppendUint64([]byte(filter), p.Offset))
+}
+
+// FirstUnread checks a saved offset of a partition against a restore from an older copy. The application has had all
+// records before that offset that match filter, and none of them was stored after valid. FirstUnread returns the offset
+// if that still holds. Otherwise it returns a lower one, at which the application skips nothing. FromPositions does
+// this by itself.
+//
+// It waits while the partition is down. Errors: ErrUnknownStream, ErrUnknownPartition, ErrDenied, and that of ctx.
+func (c *Client) FirstUnread(ctx context.Context, filter, stream string, partition uint32, offset uint64, valid time.Time) (uint64, error) {
+	if err := wire.ValidFilter(filter); err != nil {
+		return 0, publicError(err)
+	}
+	streams, err := c.currentStreams(ctx, wire.Metadata{Select: wire.SelectStream, Name: stream})
+	if streams[stream] == nil {
+		return 0, cmp.Or(err, error(unknownStream("there is no stream %s", stream)))
+	}
+	return c.firstUnread(ctx, streams[stream], filter, &Position{Partition: partition, Offset: offset}, max(valid.UnixMilli(), 0))
+}
+
+// firstUnread returns the offset of the first matching record that was stored after valid, in Unix ms, or the end of the
+// partition. It returns p.Offset at most.
+func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *Position, valid int64) (uint64, error) {
+	q := wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromTime, Value: uint64(valid + 1)}, MaxBytes: 1, Filter: filter}
+	for at := uint64(0); at < p.Offset; {
+		got, err := c.read(ctx, st, &q)
+		gapEnd, gap := unreadableUntil(err)
+		switch {
+		case gap && gapEnd > at:
+			at = gapEnd
+		case err != nil:
+			return 0, err
+		default:
+			m := matcher{filter: filter}
+			if m.part(got, got.First, p.Offset) != nil { // a malformed batch may match
+				m.found = append(m.found, got.First)
+			}
+			if len(m.found) > 0 {
+				return min(m.found[0], p.Offset), nil
+			}
+			if got.Next >= got.HighWatermark && got.Next < p.Offset {
+				if q.Read == wire.ReadLinearizable {
+					return got.Next, nil
+				}
+				q.Read = wire.ReadLinearizable // the replica may only lag
+				continue
+			}
+			at = got.Next
+		}
+		q.Start = wire.Start{From: wire.FromOffset, Value: at}
+	}
+	return p.Offset, nil
+}
+
+// unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can continue.
+func unreadableUntil(err error) (offset uint64, ok bool) {
+	if e, ok := errors.AsType[*Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
+		return e.Value, true
+	}
+	return 0, false
+}
+
+// slowCheck is after how long the client logs that it waits for a partition.
+const slowCheck = 5 * time.Second
+
+// checkPosition returns ErrOtherRecords if p is stale in st, which has the name of its stream. Otherwise it makes p a
+// position of st, unless that is a new stream. It waits for an answer until ctx ends.
+func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p *Position) error {
+	id := PartitionID{p.Stream, p.Partition}
+	defer time.AfterFunc(slowCheck, func() {
+		c.cfg.logger.Warn("a subscription waits for a partition, to check its position", "partition", id)
+	}).Stop()
+	created := st.created.Load()
+	seen, err := c.findSeen(ctx, st, filter, p)
+	if err == nil && st.id != p.StreamID && seen != seenSame {
+		return nil
+	}
+	first := p.Offset
+	for _, valid := range p.times(filter, created, seen) {
+		if err == nil && first == p.Offset {
+			first, err = c.firstUnread(ctx, st, filter, p, valid)
+		}
+	}
+	if seen == seenOther {
+		first = min(first, p.Seen)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("tidewire: checking the position in %s: %w", id, err)
+	case first < p.Offset:
+		return &Error{Code: wire.CodeOffsetRange, Value: first, Err: ErrOtherRecords, Message: fmt.Sprintf(
+			"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: "+
+				"continue at offset %d, from where on the application had none of the records", p.Stream, p.Partition, p.Offset, first)}
+	}
+	p.StreamID, p.StreamCreated = st.id, created
+	return nil
+}
+
+// times returns the times after which no matching record before p may have been stored, the most exact one first.
+// created is that of the stream as it is now.
+func (p *Position) times(filter string, created int64, seen seenState) (valid []int64) {
+	// An application that has moved the offset or widened its filter has passed records on purpose.
+	mayBeEdited := p.Checksum != p.checksum(filter)
+	if p.SeenTime == 0 && p.Checksum != 0 && mayBeEdited { // as after ErrOtherRecords
+		return nil
+	}
+	otherCopy := p.StreamCreated != created && (p.StreamCreated != 0 || created > p.SeenTime)
+	onPurpose := mayBeEdited && seen == seenSame && !otherCopy
+	if p.SeenTime != 0 && !onPurpose {
+		valid = append(valid, p.SeenTime)
+	}
+	// The reader may have stayed at one copy while the other took its own records, however late its time is.
+	if seen == seenOther || seen == seenNone && otherCopy && p.StreamCreated != 0 {
+		valid = append(valid, max(created, p.StreamCreated)-1)
+	}
+	return valid
+}
+
+// seenState says what a stream has at Position.Seen.
+type seenState int
+
+const (
+	seenNone  seenState = iota // no matching record, which proves nothing
+	seenSame                   // the record that the application has had
+	seenOther                  // a record of another time
+)
+
+func (c *Client) findSeen(ctx context.Context, st *stream, filter string, p *Position) (seenState, error) {
+	if p.SeenTime == 0 {
+		return seenNone, nil
+	}
+	q := wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1, Filter: filter}
+	got, err := c.read(ctx, st, &q)
+	if err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen { // the replica may only lag
+		q.Read = wire.ReadLinearizable
+		got, err = c.read(ctx, st, &q)
+	}
+	if _, gone := unreadableUntil(err); gone {
+		return seenNone, nil
+	}
+	if err != nil || len(got.runs) == 0 {
+		return seenNone, err
+	}
+	switch run, _, err := wire.NextRun(got.runs); {
+	case err != nil || run.Base > p.Seen:
+		return seenNone, publicError(err)
+	case run.Time != uint64(p.SeenTime):
+		return seenOther, nil
+	}
+	return seenSame, nil
+}
