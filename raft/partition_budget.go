@@ -96,3 +96,25 @@ func (b *Budget) give(n int64, shares ...share) {
 		panic("raft: more bytes given back than were taken")
 	}
 }
+
+// leavesRoom reports whether a partition that holds some bytes may take n more. However many clients it has, it leaves
+// about a hundredth of what the other partitions leave.
+func (b *Budget) leavesRoom(held func() int64, n int64) bool {
+	if b == nil || b.Used()+n <= b.Limit()/2 {
+		return true
+	}
+	own := held()
+	return own == 0 || own <= 99*(b.Limit()-b.Used()-n)
+}
+
+// heldLocked returns how many bytes of the budget the partition has.
+func (p *Partition) heldLocked() (bytes int64) {
+	for _, entries := range [][]*outgoing{p.inFlight, p.full, {p.open}} {
+		for _, o := range entries {
+			if o != nil {
+				bytes += o.charged
+			}
+		}
+	}
+	return bytes
+}

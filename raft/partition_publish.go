@@ -289,6 +289,9 @@ func (p *Partition) reserveLocked(client string, n int64) (share, error) {
 	if p.queued+n > p.cfg.QueueBytes {
 		return share{}, &OverloadedError{Limit: "partition queue", RetryAfter: p.retryAfterLocked()}
 	}
+	if !p.cfg.Budget.leavesRoom(p.heldLocked, n) {
+		return share{}, p.overloadedLocked()
+	}
 	if s, ok := p.cfg.Budget.takeFor(client, n); ok {
 		return s, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,6 +28,9 @@ type batch struct {
 	resend      bool // refused for the moment: must be sent again
 	finished    bool // acknowledged or failed; leaves the queue when it is the first
 	maybeStored bool // may be stored: it was sent, and no answer says so
+
+	from []*link.Publisher // of its records, in a shared client
+	held time.Duration     // for how long it has waited in stalls, in a shared client
 
 	drops int // how often it has lost refused records
 
@@ -71,7 +75,8 @@ func (p *batches) put(b *batch) {
 		return
 	}
 	clear(b.waits)
-	*b = batch{buf: b.buf[:0], waits: b.waits[:0]}
+	clear(b.from)
+	*b = batch{buf: b.buf[:0], waits: b.waits[:0], from: b.from[:0]}
 	p.pool.Put(b)
 }
 

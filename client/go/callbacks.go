@@ -25,6 +25,7 @@ type waiter struct {
 	// Guarded by the lock of producer.
 	batch     *batch // has the record until the answer comes
 	cost      int64  // bytes of the budget that the record uses
+	reported  int    // how many records Stats.Failed has counted, when the caller stopped waiting
 	takenBack bool   // the record must not be sent
 }
 

@@ -26,7 +26,7 @@ const DefaultPort = "7420"
 // also leaves a node that is partitioned from the other nodes.
 type Client struct {
 	cfg       config
-	shared    bool // it runs inside a node, for many callers
+	shared    *link.Shared // nil unless it runs inside a node, for many callers
 	proof     proof
 	addresses []string     // the addresses given to Connect
 	seed      maphash.Seed // decides the order in which this client tries nodes
@@ -90,7 +90,7 @@ type Server struct {
 // The addresses may be forwarded ports, or a TCP load balancer that spreads connections over all nodes.
 // ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
-	c := &Client{cfg: defaults(), shared: link.IsShared(ctx)}
+	c := &Client{cfg: defaults(), shared: link.SharedOf(ctx)}
 	for _, o := range opts {
 		o(&c.cfg)
 	}

@@ -64,7 +64,7 @@ func (m *move) run() {
 		if !m.batchLocked(p.queue.at(0)) {
 			return
 		}
-		p.c.budget.release(p.queue.at(0).cost) // of records that were stored already
+		p.c.budget.release(p, p.queue.at(0).cost) // of records that were stored already
 		p.c.batches.put(p.queue.pop())
 	}
 	p.drainedLocked()
@@ -73,8 +73,8 @@ func (m *move) run() {
 // batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
 func (m *move) batchLocked(b *batch) bool {
 	if b.whole { // its subjects may belong to several streams now
-		m.p.c.stats.failed.Add(uint64(b.count - 1))
-		m.p.c.fail(slices.Concat(b.waits, b.calls)[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
+		m.p.c.stats.failed.Add(uint64(max(b.unreported()-1, 0)))
+		m.p.fail(slices.Concat(b.waits, b.calls)[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
 		return true
 	}
 	encoded, raw := b.decode()
@@ -123,11 +123,11 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // so was the partition number
 		case b.placed:
 			msg.Placement = ToPartition(m.p.partition)
-			err = (*to.stream.producers.Load())[m.p.partition].append(msg, t, cost, done.wait, done.call)
+			err = m.pass((*to.stream.producers.Load())[m.p.partition], msg, t, cost, done)
 		default:
 			var p *producer
 			if p, err = to.stream.producer(msg.Subject, msg.Key); err == nil {
-				err = p.append(msg, t, cost, done.wait, done.call)
+				err = m.pass(p, msg, t, cost, done)
 			}
 		}
 	}
@@ -139,15 +139,27 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 		b.calls = b.calls[1:]
 	}
 	if err != nil {
-		m.p.c.fail(done, cost, err)
+		m.p.fail(done, cost, err)
 	}
 	return true
 }
 
+// pass gives a record to another producer, with its part of the budget.
+func (m *move) pass(to *producer, msg *Message, t *terms, cost int64, done completion) error {
+	err := to.append(msg, t, cost, nil, done.wait, done.call)
+	if err == nil {
+		m.p.c.budget.transfer(m.p, to, cost)
+	}
+	return err
+}
+
 // fail reports the failure of a record that is in no batch.
-func (c *Client) fail(done completion, cost int64, err error) {
-	c.budget.release(cost)
-	c.stats.failed.Add(1)
+func (p *producer) fail(done completion, cost int64, err error) {
+	c := p.c
+	c.budget.release(p, cost)
+	if done.wait == nil || done.wait.reported == 0 {
+		c.stats.failed.Add(1)
+	}
 	if done.wait != nil {
 		done.wait.ack, done.wait.err = Ack{}, err
 		done.wait.done <- struct{}{}

@@ -128,6 +128,7 @@ func WithCompression() Option { return func(c *config) { c.compress = true } }
 // WithMaxInFlight limits the bytes of records that are not yet acknowledged. At the limit, Publish and
 // PublishAsync wait. Default 64 MiB. A small limit reduces throughput, a large one uses more memory.
 // If the client has a quota, the limit is at most what that lets it publish in half a second.
+// The last eighth is for partitions that take records and have few waiting, so a stream that is down holds up no other.
 func WithMaxInFlight(bytes int) Option { return func(c *config) { c.maxInFlight = bytes } }
 
 // WithMaxInFlightBatches limits the batches that are sent to one partition and not yet acknowledged. The node

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,6 +23,11 @@ type producer struct {
 	c         *Client
 	stream    *stream
 	partition uint32
+	share     share
+
+	// These change under mu.
+	stall    atomic.Pointer[stall] // nil: the partition takes records, as far as the producer knows
+	attached atomic.Bool           // session is not nil
 
 	mu         sync.Mutex
 	closed     error         // why the producer takes no records; nil while it takes them
@@ -78,7 +84,7 @@ type flushWait struct {
 	done   chan struct{}
 }
 
-func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func(Ack, error)) error {
+func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher, w *waiter, done func(Ack, error)) error {
 	p.mu.Lock()
 	if p.closed != nil {
 		p.mu.Unlock()
@@ -135,6 +141,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	}
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
+	b.addPublisher(from)
 	b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
 	b.placed = b.placed || m.Placement != Placement{}
 	if w != nil {
@@ -342,9 +349,9 @@ func (p *producer) finishLocked(b *batch, ack Ack, err error) {
 // other batches. A callback may publish again at once, and would otherwise have to wait for the lock that is held here.
 func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	b.finished = true
-	p.c.budget.release(b.cost)
+	p.c.budget.release(p, b.cost)
 	if err != nil {
-		p.c.stats.failed.Add(uint64(b.count))
+		p.c.stats.failed.Add(uint64(b.unreported()))
 		if n := int(b.count) - len(b.waits); n > 0 && !(b.whole && len(b.waits) > 0) {
 			p.c.failures.add(err, uint64(n))
 		}
@@ -403,6 +410,9 @@ func (p *producer) removeFinishedLocked() {
 
 func (p *producer) flushedLocked() {
 	p.queueCallbacksLocked()
+	if p.queue.len() == 0 && !p.building() && !p.opening { // no attempt is left that could end it
+		p.endStallLocked()
+	}
 	if len(p.flushes) == 0 {
 		return
 	}
@@ -479,6 +489,7 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 	p.raiseKnownEnd(a.Offset + a.Count)
 	p.queueCallbacksLocked() // before the end of Flush, which promises that these callbacks have run
 	p.rounds = 0
+	p.endStallLocked()
 	p.removeFinishedLocked()
 	p.resendLocked(s)
 	p.sendLocked()
@@ -635,13 +646,16 @@ func (p *producer) resendLocked(s *session) {
 	case t.reopen:
 		p.reopenLocked(s, t.hint, t.delay)
 	case t.delay > 0:
-		p.paused = true
+		if p.paused = true; p.queue.len() > 0 {
+			p.beginStallLocked()
+		}
 		p.c.spawn(func() {
 			if p.c.sleep(p.c.ctx, 0, t.delay) == nil {
 				p.resume(s)
 			}
 		})
 	default:
+		p.endStallLocked()
 		p.resumeLocked()
 	}
 }
@@ -763,4 +777,5 @@ func (p *producer) close() {
 	p.closed = ErrClosed
 	p.session = nil
 	p.failLocked(ErrClosed)
+	p.endStallLocked()
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,22 +36,46 @@ func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack,
 
 // await waits for the answer to what was published with w. The caller must not use w afterwards.
 func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
-	select {
-	case <-w.done:
-	case <-ctx.Done():
-		if w.takeBack() {
+	if answered, crowded := c.awaitAnswer(ctx, w); !answered {
+		switch takenBack := w.takeBack(); {
+		case w.reported == 0: // the answer came at the same moment. In the other cases, the producer still uses w
+			<-w.done
+		case takenBack && crowded != nil:
+			return Ack{}, crowded
+		case takenBack:
 			return Ack{}, c.cause(ctx)
-		}
-		select {
-		case <-w.done: // the answer came at the same moment
+		case crowded != nil:
+			return Ack{}, mayBeStored(crowded)
 		default:
-			return Ack{}, c.unknownOutcome(ctx) // the producer still uses w, so w must not be reused
+			return Ack{}, c.unknownOutcome(ctx)
 		}
 	}
 	ack, err := w.ack, w.err
 	w.err, w.batch = nil, nil
 	waiters.Put(w)
 	return ack, err
+}
+
+// awaitAnswer waits for w.done until ctx ends. A caller of a shared client holds memory of the node meanwhile. So it
+// stops waiting for a stalled partition if there is no room, with the error crowded.
+func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, crowded *Error) {
+	var check <-chan time.Time
+	from := c.publisherOf(ctx)
+	if from != nil {
+		check = time.Tick(stallCheck)
+	}
+	for {
+		select {
+		case <-w.done:
+			return true, nil
+		case <-ctx.Done():
+			return false, nil
+		case <-check:
+			if p := w.producer.Load(); p.crowdedOut(from) {
+				return false, p.noRoom()
+			}
+		}
+	}
 }
 
 // PublishAsync gives one record to the client and returns without waiting for the acknowledgement.
@@ -75,27 +100,27 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 		}
 	}
 	c.addContextHeaders(ctx, m)
-	cost := c.cost(m)
+	cost, from := c.cost(m), c.publisherOf(ctx)
 	for {
 		if ctx.Err() != nil {
-			return context.Cause(ctx)
+			return c.notTaken(ctx, 1, context.Cause(ctx))
 		}
 		p, err := c.producerOf(ctx, m, t)
 		if err != nil {
-			return err
-		}
-		if err := c.budget.acquire(ctx, cost, 1); err != nil {
-			return err
+			return c.notTaken(ctx, 1, err)
 		}
 		left := t
 		if t != nil && t.in != nil {
 			p, left = t.place(p)
 		}
-		err = p.append(m, left, cost, w, done)
+		if err := p.reserve(ctx, from, cost, 1); err != nil {
+			return c.notTaken(ctx, 1, err)
+		}
+		err = p.append(m, left, cost, from, w, done)
 		if err == nil {
 			return nil
 		}
-		c.budget.release(cost)
+		c.budget.release(p, cost)
 		if !errors.Is(err, errStreamGone) { // errStreamGone: another stream may capture the subject now
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -58,22 +59,22 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		c.addContextHeaders(ctx, m)
 		cost += c.cost(m)
 	}
-	for ctx.Err() == nil {
+	for from := c.publisherOf(ctx); ctx.Err() == nil; {
 		p, err := c.producerOfAll(ctx, messages, &condition.terms)
 		if err == nil {
-			err = c.budget.acquire(ctx, cost, int64(len(messages)))
+			err = p.reserve(ctx, from, cost, int64(len(messages)))
 		}
 		if err != nil {
-			return err
+			return c.notTaken(ctx, len(messages), err)
 		}
-		if err = p.appendAll(messages, condition.terms, cost, done); err != nil {
-			c.budget.release(cost)
+		if err = p.appendAll(messages, condition.terms, cost, from, done); err != nil {
+			c.budget.release(p, cost)
 		}
 		if !errors.Is(err, errStreamGone) { // errStreamGone: another stream may capture the subjects now
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	return c.notTaken(ctx, len(messages), context.Cause(ctx))
 }
 
 // producerOfAll returns the producer of the partition to which all messages belong.
@@ -98,10 +99,10 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms
 }
 
 // appendAll queues the messages as one batch. t has the condition of the batch.
-func (p *producer) appendAll(messages []Message, t terms, cost int64, done completion) error {
+func (p *producer) appendAll(messages []Message, t terms, cost int64, from *link.Publisher, done completion) error {
 	p.mu.Lock()
 	var out *outbox
-	err := p.sealAllLocked(messages, t, cost, done)
+	err := p.sealAllLocked(messages, t, cost, from, done)
 	if s := p.session; err == nil && p.sendLocked() {
 		out = &s.cn.out
 	}
@@ -112,7 +113,7 @@ func (p *producer) appendAll(messages []Message, t terms, cost int64, done compl
 	return err
 }
 
-func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done completion) error {
+func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *link.Publisher, done completion) error {
 	conditional := t.atOffset || slices.ContainsFunc(messages, func(m Message) bool { return m.ID != "" })
 	switch {
 	case p.closed != nil:
@@ -151,6 +152,7 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done c
 		b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
 	}
 	b.whole, b.cost = true, cost
+	b.addPublisher(from)
 	if w := done.wait; w != nil {
 		w.producer.Store(p)
 		w.batch, w.cost = b, cost

@@ -19,7 +19,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if b.count == 1 || b.whole || b.maybeStored || e.Value == 0 || e.Code != wire.CodeDenied && !wire.IsNeverDue(e) {
 		return false
 	}
-	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 && !p.c.shared {
+	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 && p.c.shared == nil {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // see putHeader
@@ -38,7 +38,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	p.failCallbacksLocked(b, errs)
 	removed := b.remove(func(n uint32, done completion) bool {
 		if errs[n] != nil {
-			p.c.fail(completion{wait: done.wait}, 0, errs[n])
+			p.fail(completion{wait: done.wait}, 0, errs[n])
 		}
 		return errs[n] != nil
 	})

@@ -137,7 +137,9 @@ func (p *producer) openSessionLocked(hint string, delay time.Duration) bool {
 	if p.opening {
 		return true
 	}
-	p.opening = p.c.spawn(func() { p.openSession(hint, delay) })
+	if p.opening = p.c.spawn(func() { p.openSession(hint, delay) }); p.opening {
+		p.beginStallLocked()
+	}
 	return p.opening
 }
 
@@ -174,6 +176,7 @@ func (p *producer) markMaybeStoredLocked(err error) {
 func (p *producer) detachLocked(s *session) {
 	s.cn.unacked.Add(-int64(p.bytes))
 	p.session = nil
+	p.attached.Store(false)
 	p.waitsForRoom = false
 	p.compactLocked()
 }
@@ -238,6 +241,7 @@ func (p *producer) openSession(hint string, delay time.Duration) {
 		again := false
 		if delay, hint, again = p.openFailedLocked(err); !again {
 			p.opening = false
+			p.endStallLocked()
 			p.mu.Unlock()
 			return
 		}
@@ -323,8 +327,10 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		p.identity = got
 	}
 	p.session = s
+	p.attached.Store(true)
 	p.pipeline.replication, p.pipeline.latency = 0, 0
 	p.opening = false
+	p.endStallLocked()
 	p.recovery = recovery{rounds: p.rounds}
 	p.compactLocked()
 	p.resumeLocked()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 )
@@ -11,8 +12,10 @@ type Stats struct {
 	PublishedBatches uint64
 	PublishedBytes   uint64 // of these batches, after compression
 	Duplicates       uint64 // records that were not stored, because their ID was known
-	Failed           uint64 // records that the client has taken, and that were refused or have an unknown outcome
-	Retries          uint64 // batches that were sent again
+	// Failed counts the records that the client has taken, and that were refused or have an unknown outcome, and those
+	// whose call has ended with its context. If such a record is acked later, Published counts it too.
+	Failed  uint64
+	Retries uint64 // batches that were sent again
 
 	Received      uint64 // records that subscriptions, consumer groups and queues have delivered, with redeliveries
 	ReceivedBytes uint64 // on all connections
@@ -62,4 +65,21 @@ func (p *producer) countAckedLocked(b *batch) {
 		acked := AckedBatch{p.stream.name, p.partition, int(b.count), size, time.Since(b.began)}
 		c.callbacks.add(batchResult{calls: append(c.callbacks.slice(), completion{call: func(Ack, error) { f(acked) }})})
 	}
+}
+
+// unreported returns the number of records whose callers have not stopped waiting, and so have got no error yet.
+func (b *batch) unreported() int {
+	records := int(b.count)
+	for _, done := range b.waits {
+		records -= done.wait.reported
+	}
+	return records
+}
+
+// notTaken returns err, and counts so many records as failed if ctx has ended before the client could take them.
+func (c *Client) notTaken(ctx context.Context, records int, err error) error {
+	if ctx.Err() != nil {
+		c.stats.failed.Add(uint64(records))
+	}
+	return err
 }

@@ -1,6 +1,7 @@
 package client
 
 // takeBack removes the record of a Publish that has stopped waiting. It returns false if the record was sent or has its answer.
+// Unless it has its answer, the record counts as failed.
 func (w *waiter) takeBack() bool {
 	for {
 		p := w.producer.Load()
@@ -17,13 +18,19 @@ func (w *waiter) takeBack() bool {
 // they are more than those of the waiting records, or when the batch is sent.
 func (p *producer) takeBackLocked(w *waiter) bool {
 	b := w.batch
-	if len(w.done) > 0 || b.wasSent {
+	if len(w.done) > 0 {
+		return false
+	}
+	if w.reported = 1; b.whole {
+		w.reported = int(b.count)
+	}
+	if p.c.stats.failed.Add(uint64(w.reported)); b.wasSent {
 		return false
 	}
 	w.takenBack = true
 	b.cost -= w.cost
 	b.takenBackCost += w.cost
-	p.c.budget.release(w.cost)
+	p.c.budget.release(p, w.cost)
 	if b.takenBackCost > b.cost && p.closed == nil { // the records of a closed producer move, and move skips this one
 		if b == p.open {
 			p.sealLocked()

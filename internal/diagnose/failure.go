@@ -23,6 +23,8 @@ const (
 	ClientLost   = "client_lost"   // a connection has timed out; Cause.Client is the host
 	PeerFailed   = "peer_failed"   // another node exits with the error that the reason names
 	LinkLost     = "link_lost"     // the connection to another node
+
+	PublishDropped = "publish_dropped" // an unacknowledged record that a node has held for a stalled partition
 )
 
 // Only findings use these kinds. Most also occur in normal work, so the metric leaves them out.

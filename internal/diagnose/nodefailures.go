@@ -51,6 +51,7 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 	s.examineFlapping(found, nodes)
 	s.examineLostClients(found, nodes)
 	s.examineClientLinks(found, nodes)
+	s.examineDroppedPublishes(found, nodes)
 	for _, t := range tallies(nodes, Exhausted, byCause) {
 		if t.continues() {
 			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.", t.Reason,
@@ -58,6 +59,17 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 				because("It is for %s. Clients that need more are refused.", t.Words).
 				do("Look for a client that opens or sends too much:", "client", "ls", "--node", t.nodes[0]).
 				do("If the load is intended, raise memory.limit and restart the node.")
+		}
+	}
+}
+
+func (s *Snapshot) examineDroppedPublishes(found *Findings, nodes []*Node) {
+	for _, t := range tallies(nodes, PublishDropped, byCause) {
+		if i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream }); i >= 0 {
+			found.addShared(levelWarning, "publishes-dropped", t.nodes, "For stream %s, %s dropped %s %s.", s.Streams[i].Name,
+				t.where(), prose.Plural(t.within(FailureWindow), "unacknowledged record"), t.period()).
+				because("A partition took no records for too long, and their clients had left or memory was short.").
+				do("Publish them again. A client that waits for its acks knows which ones.")
 		}
 	}
 }

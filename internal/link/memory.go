@@ -24,13 +24,3 @@ func MemoryOf(ctx context.Context) Memory {
 	m, _ := ctx.Value(memoryKey{}).(Memory)
 	return m
 }
-
-type sharedKey struct{}
-
-// WithShared returns a context for Connect of a Go client whose callers do not know of each other.
-func WithShared(ctx context.Context) context.Context {
-	return context.WithValue(ctx, sharedKey{}, true)
-}
-
-// IsShared reports whether a context comes from WithShared.
-func IsShared(ctx context.Context) bool { return ctx.Value(sharedKey{}) != nil }

@@ -25,7 +25,7 @@ type Producer struct {
 	engine *Engine
 	part   *replica.Partition
 	gate   gate
-	client string // empty for anonymous clients and the node itself
+	client string // whose share of the memory for publishes the batches use
 
 	scattered bool // Scatter has succeeded
 
@@ -65,7 +65,8 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, &wire.Error{Code: wire.CodeProducerFenced,
 			Message: fmt.Sprintf("producer %d has epoch %d here: another client has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
 	}
-	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: c.id.Name}, nil
+	client := cmp.Or(c.id.Name, "anonymous clients of "+st.Name) // so one stream cannot take all
+	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: client}, nil
 }
 
 // LatestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.

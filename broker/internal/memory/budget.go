@@ -71,6 +71,10 @@ func (b *Budget) Limit() int64 { return b.limit }
 // Largest is how many bytes one account can take, if it is alone.
 func (b *Budget) Largest() int64 { return b.limit / 4 * 3 }
 
+// HasRoomToWait reports whether holders may keep their bytes while they wait for a partition that takes no records.
+// All such partitions together get half of Largest, so the requests for other partitions still find room.
+func (b *Budget) HasRoomToWait() bool { return b.limit-b.Free() <= b.Largest()/2 }
+
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }
 

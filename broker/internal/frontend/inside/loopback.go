@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/port"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -128,17 +129,24 @@ func (lb *Loopback) relay(c net.Conn, theirs *peer.Claim) {
 // NewPool returns a Pool whose clients connect through the Loopback.
 func (lb *Loopback) NewPool(name string) *Pool {
 	_, standard := lb.Config().Authorizer.(auth.AllowClients)
-	return &Pool{State: &lb.Memory.State, PerHost: !standard, Connect: func(ctx context.Context, id auth.Identity, use Use) (*client.Client, error) {
-		return Connect(ctx, lb.Address, name, lb.DialAs(id, use), lb.Memory)
-	}}
+	return &Pool{State: &lb.Memory.State, PerHost: !standard, Shared: link.Shared{Dropped: lb.countDropped},
+		Connect: func(ctx context.Context, id auth.Identity, use Use) (*client.Client, error) {
+			return Connect(ctx, lb.Address, name, lb.DialAs(id, use), lb.Memory)
+		}}
+}
+
+func (lb *Loopback) countDropped(stream uint64, records int, why string) {
+	if lb.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.PublishDropped, Stream: stream}, Total: uint64(records)}) {
+		lb.Log.Warn("the node drops unacknowledged records: " + why)
+	}
 }
 
 // closeTimeout is how long a reader that has ended waits for its last answers.
 const closeTimeout = 100 * time.Millisecond
 
 // Connect makes a client for a Pool. Its callers count what they publish in the transit budget. The client has room for
-// all of that, so that a partition without a leader holds up no other.
+// all of that. Each caller limits what waits for stalled partitions, with a link.Publisher.
 func Connect(ctx context.Context, address, name string, dial client.DialFunc, budgets *memory.Memory) (*client.Client, error) {
-	return client.Connect(link.WithShared(ctx), address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
+	return client.Connect(ctx, address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
 		client.WithLocalReads(), client.WithMaxInFlight(int(min(budgets.Transit.Limit(), 1<<30))))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,8 +32,8 @@ const (
 func (u Use) chargesReads() bool { return u != Workers }
 
 const (
-	// idleTime is how long a client stays connected without a caller.
-	idleTime = time.Minute
+	// idleTime is how long a client stays connected without a caller. By then, the records of its last one have their answers.
+	idleTime = 2 * link.HoldTime
 	// connectTimeout bounds how long a new client waits for this node.
 	connectTimeout = 5 * time.Second
 	// ownHosts is how many clients of one credential have the address of their callers. Further hosts share one.
@@ -48,6 +49,7 @@ var ErrStopping = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable
 type Pool struct {
 	Connect func(context.Context, auth.Identity, Use) (*client.Client, error)
 	State   *memory.Budget
+	Shared  link.Shared
 	PerHost bool // an authorizer may decide by the address, so hosts never share a client
 
 	mu     sync.Mutex // guards the fields below, and those of the clients
@@ -135,8 +137,21 @@ func (p *Pool) short() bool { return p.State.Free() < p.State.Limit()/2 }
 
 // trimLocked ends the oldest idle clients while memory is short. Those that fit into a 64th of the budget stay.
 func (p *Pool) trimLocked() {
-	for p.short() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64 {
-		p.idle.Front().Value.(*Client).removeLocked()
+	for e := p.idle.Front(); e != nil && p.short() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64; {
+		c := e.Value.(*Client)
+		if e = e.Next(); !c.publishing() {
+			c.removeLocked()
+		}
+	}
+}
+
+// publishing reports whether the client has records without an answer. Their callers may have left.
+func (c *Client) publishing() bool {
+	select {
+	case <-c.ready:
+		return c.Client != nil && c.Stats().InFlightBytes > 0
+	default:
+		return false
 	}
 }
 
@@ -155,7 +170,7 @@ func (c *Client) connect(id auth.Identity) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
 	defer close(c.ready)
-	if c.Client, c.err = c.pool.Connect(ctx, id, c.key.use); c.err != nil { // the next caller tries again
+	if c.Client, c.err = c.pool.Connect(link.WithShared(ctx, &c.pool.Shared), id, c.key.use); c.err != nil { // the next caller tries again
 		c.pool.mu.Lock()
 		defer c.pool.mu.Unlock()
 		c.removeLocked()

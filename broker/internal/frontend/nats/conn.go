@@ -41,8 +41,8 @@ type conn struct {
 	spare   *memory.Account // larger buffers, and capturing
 
 	// Only the reading goroutine uses these.
-	usual     int  // size of the buffer between large messages
-	crowded   bool // the last message to a stream found no room
+	usual     int               // size of the buffer between large messages
+	crowded   map[*backlog]bool // the streams whose last message found no room
 	options   protocol.Options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
@@ -89,6 +89,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
 	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.Batch) { c.refund(b.Charged, b.ChargedBytes, false) }
+	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
@@ -313,6 +314,7 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 // end releases everything after the connection has ended.
 func (c *conn) end() {
 	c.client.Remove()
+	c.from.Left.Store(true)
 	if c.disconnect != nil {
 		c.disconnect()
 	}

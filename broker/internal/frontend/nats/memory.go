@@ -3,6 +3,7 @@ package nats
 import (
 	"encoding/json"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
@@ -57,17 +58,53 @@ func (k *consumer) ownAccounts(name string) {
 	}
 }
 
-// takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
-// than the cluster stores. After a wait in vain it refuses at once, until there is room again. Only the reading goroutine calls it.
-func (c *conn) takeTransit(bytes int64) error {
-	err := c.transit.Take(bytes)
-	if err != nil && !c.crowded {
-		for end := time.Now().Add(leaderTime); err != nil && time.Now().Before(end) && c.server.ctx.Err() == nil; {
-			time.Sleep(time.Millisecond)
-			err = c.transit.Take(bytes)
+// backlog counts the messages of all connections that are on their way to one stream.
+type backlog struct{ bytes atomic.Int64 }
+
+func (s *Server) backlogOf(stream uint64) *backlog {
+	b, _ := s.backlogs.LoadOrStore(stream, new(backlog))
+	return b.(*backlog)
+}
+
+func (s *Server) forgetBacklogs() {
+	for stream := range s.backlogs.Range {
+		if s.node.Catalog().Streams[stream.(uint64)] == nil {
+			s.backlogs.Delete(stream)
 		}
 	}
-	c.crowded = err != nil
+}
+
+// takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
+// than the cluster stores. After a wait in vain it refuses that stream's messages at once, until there is room again.
+// Only the reading goroutine calls it.
+func (c *conn) takeTransit(to *backlog, bytes int64) error {
+	err := c.tryTransit(to, bytes)
+	if err != nil && !c.crowded[to] {
+		for end := time.Now().Add(leaderTime); err != nil && time.Now().Before(end) && c.server.ctx.Err() == nil; {
+			time.Sleep(time.Millisecond)
+			err = c.tryTransit(to, bytes)
+		}
+	}
+	switch {
+	case err == nil:
+		delete(c.crowded, to)
+	case c.crowded == nil:
+		c.crowded = map[*backlog]bool{to: true}
+	default:
+		c.crowded[to] = true
+	}
+	return err
+}
+
+// tryTransit lets a stream hold at most what it leaves free. Its leader may be slow, or gone without the node knowing yet.
+func (c *conn) tryTransit(to *backlog, bytes int64) error {
+	if held, budget := to.bytes.Load(), &c.server.memory.Transit; held > 0 && held+bytes > budget.Free()-bytes {
+		return budget.Full()
+	}
+	err := c.transit.Take(bytes)
+	if err == nil {
+		to.bytes.Add(bytes)
+	}
 	return err
 }
 

@@ -3,6 +3,7 @@ package nats
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -21,6 +22,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
+	shared "github.com/tidewire/tidewire/internal/link"
 )
 
 // publishing is what a connection has for its messages to streams.
@@ -28,6 +30,13 @@ type publishing struct {
 	naming    sync.Mutex     // guards publishes
 	publishes *inside.Client // nil while the connection does not need it
 	batches   batches.Collector
+	from      shared.Publisher
+	storing   context.Context // that of the server, with from
+}
+
+func (p *publishing) init(s *Server) {
+	p.from.HasRoom, p.from.Patience = s.memory.Transit.HasRoomToWait, leaderTime
+	p.storing = shared.WithPublisher(s.ctx, &p.from)
 }
 
 // lastAnswers is how long a connection that has ended keeps its native client for messages that are not stored yet.
@@ -43,10 +52,11 @@ type capturing struct {
 
 // target is a stream to which a client publishes.
 type target struct {
-	stream *cluster.Stream
-	config *jsapi.StreamConfig
-	refuse error  // why nobody can publish to it from here; nil: it is served
-	ack    []byte // the beginning of each answer
+	stream  *cluster.Stream
+	config  *jsapi.StreamConfig
+	backlog *backlog
+	refuse  error  // why nobody can publish to it from here; nil: it is served
+	ack     []byte // the beginning of each answer
 }
 
 // passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject is for them, and not for the stream.
@@ -71,6 +81,7 @@ func (c *conn) target(subject []byte) *target {
 	}
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
 		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		t.backlog = c.server.backlogOf(st.ID)
 		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
 	} else {
 		c.noteSubject(roster.Publish, string(subject))
@@ -104,7 +115,7 @@ type publication struct {
 	stream    *stream        // nil: the node does not look at the stream for this message
 	batch     *batches.Batch // the message commits it, and stands for all its messages; nil: it is alone
 	admitted  []func()       // end the count of each message in the room of the stream
-	size      int64          // with so many bytes it counts in conn.transit
+	size      int64          // with so many bytes it counts in conn.transit and in the backlog
 	repeated  bool           // the native client has once taken it for one of a deleted stream
 	kept      bool           // Message has bytes of its own
 }
@@ -153,9 +164,10 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	}
 	if !batched { // the native client has a copy of the message
 		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
-		err = c.takeTransit(p.size)
+		err = c.takeTransit(t.backlog, p.size)
 	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
 		p.size, p.ID = p.batch.Held, ""
+		t.backlog.bytes.Add(p.size)
 	} else if err == nil { // more messages are to come
 		c.send(p.reply, nil, nil)
 		return
@@ -291,7 +303,7 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 		}
 	}
 	var err error
-	switch ctx := p.conn.server.ctx; {
+	switch ctx := p.conn.storing; {
 	case p.batch != nil:
 		err = p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
 	case condition == (client.Condition{}):
@@ -313,6 +325,7 @@ func (p *publication) streamLives() bool {
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
 	p.conn.transit.Add(-p.size)
+	p.target.backlog.bytes.Add(-p.size)
 	for _, release := range p.admitted {
 		release()
 	}

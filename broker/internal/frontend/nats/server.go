@@ -41,6 +41,7 @@ type Server struct {
 	done     sync.WaitGroup
 
 	memory   *memory.Memory
+	backlogs sync.Map        // *backlog, by the id of the stream
 	resuming *memory.Account // stored consumers that wait for their start
 
 	self  discovery.Self
@@ -208,6 +209,7 @@ func (s *Server) tend() {
 		s.mu.Lock()
 		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.held.Stale() })
 		s.mu.Unlock()
+		s.forgetBacklogs()
 		for _, st := range s.node.Catalog().Living() {
 			s.resume(st)
 		}

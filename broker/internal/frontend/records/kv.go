@@ -70,6 +70,8 @@ func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv
 	}
 	options := []client.PutOption{client.TTL(ttl)}
 	out := new(logv1.PutValueResponse)
+	ctx, leave := s.publishingOne(ctx)
+	defer leave()
 	err = s.withKey(ctx, auth.Publish, r, func(store *client.KV, key string) (err error) {
 		if at, ok := r.Condition.(*logv1.PutValueRequest_Revision); ok {
 			out.Revision, err = store.Update(ctx, key, r.Value, at.Revision, options...)
@@ -85,6 +87,8 @@ func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv
 
 // DeleteValue deletes the value of a key.
 func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) (*logv1.DeleteValueResponse, error) {
+	ctx, leave := s.publishingOne(ctx)
+	defer leave()
 	return new(logv1.DeleteValueResponse), s.withKey(ctx, auth.Publish, r, func(store *client.KV, key string) error {
 		at, conditional := r.Condition.(*logv1.DeleteValueRequest_Revision)
 		if !conditional {

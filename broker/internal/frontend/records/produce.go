@@ -72,6 +72,8 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	if err != nil {
 		return nil, err
 	}
+	ctx, leave := s.publishingOne(ctx)
+	defer leave()
 	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ack, err := c.Publish(ctx, m)
 		if err != nil {
@@ -135,6 +137,8 @@ type Publisher interface {
 
 // Publish stores records until the publisher has no more, or one fails.
 func (s *Service) Publish(ctx context.Context, stream Publisher) error {
+	ctx, leave := s.publishingMany(ctx)
+	defer leave()
 	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -40,12 +41,13 @@ const ClientName = "LogService"
 
 // Service serves the requests of one node. Its methods are safe for concurrent use.
 type Service struct {
-	node     Node
-	memory   *memory.Memory
-	pool     *inside.Pool
-	lines    lines
-	draining chan struct{} // closed when the node stops
-	drain    sync.Once
+	node       Node
+	memory     *memory.Memory
+	pool       *inside.Pool
+	lines      lines
+	publishing atomic.Int64  // calls that store one record
+	draining   chan struct{} // closed when the node stops
+	drain      sync.Once
 }
 
 // New makes a Service, which owns the pool.

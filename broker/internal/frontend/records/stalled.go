@@ -1,0 +1,40 @@
+package records
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+const (
+	// callPatience is the link.Publisher.Patience of a call with one record. Further calls arrive while it waits.
+	callPatience = time.Second
+	// streamPatience is that of a call with many records, which reads no more meanwhile. It outlasts an election.
+	streamPatience = 4 * time.Second
+	// callBytes is about what a call and its connection need besides the record.
+	callBytes = 32 << 10
+)
+
+// publishingOne returns the context for a call that stores one record. The caller calls leave when the call ends.
+func (s *Service) publishingOne(ctx context.Context) (_ context.Context, leave func()) {
+	from := &link.Publisher{Patience: callPatience, HasRoom: func() bool {
+		fewCalls := s.publishing.Load()*callBytes <= s.memory.State.Limit()/4
+		return fewCalls && s.memory.Transit.HasRoomToWait()
+	}}
+	s.publishing.Add(1)
+	return link.WithPublisher(ctx, from), func() {
+		s.publishing.Add(-1)
+		from.Left.Store(true)
+	}
+}
+
+// publishingMany is publishingOne for a call with any number of records.
+func (s *Service) publishingMany(ctx context.Context) (_ context.Context, leave func()) {
+	ctx, end := context.WithCancelCause(ctx)
+	from := &link.Publisher{Patience: streamPatience, HasRoom: s.memory.Transit.HasRoomToWait, End: end}
+	return link.WithPublisher(ctx, from), func() {
+		end(nil)
+		from.Left.Store(true)
+	}
+}

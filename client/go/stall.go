@@ -1,0 +1,168 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// stall is a time in which a partition takes no records: the producer has no session with a leader, or the leader
+// refuses its batches for the moment. The records of stalled partitions must leave memory for those of the others.
+type stall struct {
+	since time.Time
+	over  chan struct{}
+}
+
+const (
+	// stallCheck is how often a shared client asks for room on behalf of a caller that waits.
+	stallCheck = 250 * time.Millisecond
+	// holdStep is the precision of link.HoldTime.
+	holdStep = time.Second
+)
+
+func (p *producer) beginStallLocked() {
+	if p.stall.Load() != nil {
+		return
+	}
+	s := &stall{since: time.Now(), over: make(chan struct{})}
+	p.stall.Store(s)
+	if p.c.shared != nil {
+		p.c.spawn(func() { p.watchStall(s) })
+	}
+}
+
+func (p *producer) endStallLocked() {
+	if s := p.stall.Load(); s != nil {
+		p.stall.Store(nil)
+		close(s.over)
+		p.c.budget.wake()
+	}
+}
+
+// publisherOf returns the caller of a shared client, or nil.
+func (c *Client) publisherOf(ctx context.Context) *link.Publisher {
+	if c.shared == nil {
+		return nil
+	}
+	return link.PublisherOf(ctx)
+}
+
+// reserve takes cost bytes of the budget for so many records, and waits for them if it must. from may be nil.
+func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, records int64) error {
+	if !p.attached.Load() { // only an attempt shows whether the partition has a leader
+		p.mu.Lock()
+		if p.closed == nil && p.session == nil && !p.opening {
+			p.startLocked() // append reports a failure
+		}
+		p.mu.Unlock()
+	}
+	for s := p.crowdedStall(from, cost); s != nil; s = p.crowdedStall(from, cost) {
+		if time.Since(s.since) >= from.Patience {
+			return p.noRoom()
+		}
+		select {
+		case <-s.over:
+		case <-time.After(stallCheck):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return p.c.budget.acquire(ctx, p, cost, records)
+}
+
+// crowdedStall returns the stall of the partition if there is no room for cost more bytes of a publisher, which may be nil.
+func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
+	s := p.stall.Load()
+	if s == nil || from == nil || from.HasRoom() && p.c.budget.allows(p, cost, p.c.budget.limit) {
+		return nil
+	}
+	return s
+}
+
+func (p *producer) noRoom() *Error {
+	return &Error{Code: wire.CodeOverloaded, Retriable: true, RetryAfter: time.Second, Message: fmt.Sprintf(
+		"partition %d of stream %s takes no records at the moment, and this node has no memory for more that wait: "+
+			"try again later; `tidewire why` names the cause", p.partition, p.stream.name)}
+}
+
+func (p *producer) watchStall(s *stall) {
+	tick := time.NewTicker(holdStep)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			p.endCrowdedCalls()
+			p.dropOverdue()
+		case <-s.over:
+			return
+		case <-p.c.ctx.Done():
+			return
+		}
+	}
+}
+
+// crowdedOut reports whether a publisher has to stop waiting for the records that the producer has taken.
+func (p *producer) crowdedOut(from *link.Publisher) bool {
+	s := p.crowdedStall(from, 0)
+	return s != nil && time.Since(s.since) >= from.Patience
+}
+
+// endCrowdedCalls frees the requests that the node has accepted before it knew of the stall.
+func (p *producer) endCrowdedCalls() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range p.queue.len() {
+		b := p.queue.at(i)
+		for _, from := range b.from {
+			if !b.finished && from.End != nil && p.crowdedOut(from) {
+				from.End(mayBeStored(p.noRoom()))
+			}
+		}
+	}
+}
+
+func mayBeStored(why *Error) *Error {
+	return &Error{Code: wire.CodeUnknownOutcome, Message: "records without an ack may still be stored; " + why.Message}
+}
+
+// dropOverdue ages the waiting batches by holdStep, and fails those that the client need not hold any longer.
+func (p *producer) dropOverdue() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if sending := p.session != nil && (!p.paused || p.inFlight > 0); sending || p.closed != nil {
+		return
+	}
+	if p.building() { // later records get their own deadline
+		p.sealLocked()
+	}
+	wanted := func(from *link.Publisher) bool { return !from.Left.Load() && from.HasRoom() }
+	for i := range p.queue.len() {
+		b := p.queue.at(i)
+		if b.held += holdStep; b.finished || b.held <= link.HoldTime || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
+			continue
+		}
+		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s", p.partition, p.stream.name, link.HoldTime)
+		err := &Error{Code: wire.CodeNotLeader, Retriable: true, Message: why + ", so the node has dropped this one: publish it again"}
+		if b.maybeStored {
+			err = &Error{Code: wire.CodeUnknownOutcome, Message: why + ", and the node does not know whether this one is stored"}
+		}
+		if count, records := p.c.shared.Dropped, b.unreported(); count != nil && records > 0 {
+			count(p.stream.id, records, why)
+		}
+		b.buf, p.gaps = nil, true // an outbox may still use the bytes
+		b.number = 0              // its callbacks free memory, and must not wait for an earlier batch that stays
+		p.finishLocked(b, Ack{}, err)
+	}
+	p.compactLocked()
+}
+
+// addPublisher notes for whom the batch has a record. from may be nil.
+func (b *batch) addPublisher(from *link.Publisher) {
+	if from != nil && (len(b.from) == 0 || b.from[len(b.from)-1] != from) {
+		b.from = append(b.from, from)
+	}
+}

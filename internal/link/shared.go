@@ -1,0 +1,55 @@
+package link
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// HoldTime is how long a shared client keeps a record for a stalled partition in any case. After that, it drops the
+// record if its Publisher has left or has no room.
+const HoldTime = 30 * time.Second
+
+// Shared marks a Go client inside a node, whose callers do not know of each other.
+type Shared struct {
+	// Dropped counts the records that the client gives up after HoldTime. It must not block, and may be nil.
+	Dropped func(stream uint64, records int, why string)
+}
+
+type sharedKey struct{}
+
+// WithShared returns a context for Connect.
+func WithShared(ctx context.Context, s *Shared) context.Context {
+	return context.WithValue(ctx, sharedKey{}, s)
+}
+
+// SharedOf returns the argument of WithShared, or nil.
+func SharedOf(ctx context.Context) *Shared {
+	s, _ := ctx.Value(sharedKey{}).(*Shared)
+	return s
+}
+
+// Publisher is a connection or a call for which a shared client publishes.
+type Publisher struct {
+	// HasRoom reports whether the node can spare memory for the records of stalled partitions. It must not block.
+	HasRoom func() bool
+	// Patience is for how long a stall only delays a record that has no room. After that, the record is refused.
+	Patience time.Duration
+	// End ends a call whose accepted records still have no room after Patience. It must not block, and may be nil.
+	End func(cause error)
+	// Left is set when nobody waits for the answers any more.
+	Left atomic.Bool
+}
+
+type publisherKey struct{}
+
+// WithPublisher returns a context for the calls that publish.
+func WithPublisher(ctx context.Context, p *Publisher) context.Context {
+	return context.WithValue(ctx, publisherKey{}, p)
+}
+
+// PublisherOf returns the argument of WithPublisher, or nil.
+func PublisherOf(ctx context.Context) *Publisher {
+	p, _ := ctx.Value(publisherKey{}).(*Publisher)
+	return p
+}
