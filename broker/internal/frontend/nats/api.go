@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"time"
 
@@ -18,41 +19,6 @@ const apiPrefix = "$JS.API."
 
 // nextPrefix begins the subjects of requests for records.
 const nextPrefix = apiPrefix + "CONSUMER.MSG.NEXT."
-
-// function is one function of the API. Those of a family stand together, each family in a file of its own.
-type function struct {
-	name string // how the subject goes on after apiPrefix
-	// args is how many tokens follow at least. The last argument has all further ones, with their dots.
-	args int
-	// answer is the type of the answer, without its common beginning. Empty: serve answers by itself.
-	answer string
-	// number is the err_code of errors that have none of their own.
-	number int
-	// serve returns what the answer has besides its type. Errors: *apiError, or any error of the node.
-	serve func(*call) (any, error)
-	// quick functions do not wait, so they run before the client's next operation is read.
-	quick bool
-	// anywhere functions do not need the leader of their stream.
-	anywhere bool
-}
-
-// functions has all functions by their names. init fills it, as the functions deliver messages, and streamOf looks here for those.
-var functions = make(map[string]*function)
-
-func init() {
-	for _, family := range [][]function{accountFunctions, streamFunctions, getFunctions, consumerFunctions} {
-		for i := range family {
-			functions[family[i].name] = &family[i]
-		}
-	}
-}
-
-// mostWords is how many tokens the name of a function has at most.
-const mostWords = 3
-
-var accountFunctions = []function{
-	{name: "INFO", answer: "account_info_response", serve: (*call).accountInfo},
-}
 
 // call is one request to the API.
 type call struct {
@@ -93,17 +59,6 @@ func (c *conn) show(o *protocol.Operation) {
 	}
 }
 
-// functionOf returns the function that a subject names after apiPrefix, and the tokens that follow. It returns nil if there is none.
-func functionOf(name string) (*function, []string) {
-	words := strings.Split(name, ".")
-	for n := min(len(words), mostWords); n > 0; n-- {
-		if f := functions[strings.Join(words[:n], ".")]; f != nil {
-			return f, words[n:]
-		}
-	}
-	return nil, nil
-}
-
 // streamOf returns the stream that a message to JetStream names; empty if it names none.
 func streamOf(subject []byte) string {
 	if name, request := bytes.CutPrefix(subject, []byte(apiPrefix)); !request {
@@ -130,10 +85,17 @@ func (c *conn) api(o *protocol.Operation) {
 	name := string(o.Subject[len(apiPrefix):])
 	f, args := functionOf(name)
 	q := &call{conn: c, function: f, reply: string(o.Reply)}
-	switch {
-	case f == nil:
+	switch tooNew := jsapi.CheckLevel(o.Head); {
+	case f == nil || f.refusal != "":
+		why := "NATS " + jsapi.Version + " has no such request"
+		if f != nil {
+			why = f.refusal
+		}
 		q.function = &function{answer: "error"}
-		q.respond(nil, jsapi.Refuse(400, 10003, "Tidewire does not support the JetStream feature %s", name))
+		q.refuse(o, jsapi.Refuse(400, 10003, "Tidewire does not support the JetStream feature %s: %s", name, why))
+		return
+	case tooNew != nil:
+		q.refuse(o, tooNew)
 		return
 	case len(args) < f.args || f.args == 0 && len(args) > 0:
 		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
@@ -165,6 +127,19 @@ func (c *conn) api(o *protocol.Operation) {
 	}
 	q.body = bytes.Clone(o.Data)
 	q.later(len(q.body), q.run)
+}
+
+// refuse tells the client that the node lacks what a request needs, also if it waits for no answer.
+func (q *call) refuse(o *protocol.Operation, e *jsapi.Error) {
+	switch {
+	case q.reply == "":
+		q.violates("Publish", string(o.Subject), e)
+	case q.function.answer == "": // the client would take JSON for a record
+		q.refusedWith(q.function.name, e)
+		q.send(q.reply, protocol.Status(fmt.Sprint(e.Code, " ", e.Description)), nil)
+	default:
+		q.respond(nil, e)
+	}
 }
 
 func (q *call) run() {

@@ -250,6 +250,13 @@ func (c *conn) sayViolation(what, subject string, err error) {
 
 // publish serves PUB and HPUB.
 func (c *conn) publish(o *protocol.Operation) {
+	dest, dryRun := protocol.TraceOf(o.Head)
+	if dest != "" && !c.inside { // the node of the client reports it
+		c.trace(o, dest)
+	}
+	if dryRun {
+		return
+	}
 	if protocol.ForJetStream(o.Subject) {
 		c.usedStreams.Store(true)
 		c.jetstream(o)

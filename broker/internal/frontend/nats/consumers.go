@@ -25,19 +25,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// consumerFunctions make, describe and remove consumers, and ask them for records.
-var consumerFunctions = []function{
-	{name: "CONSUMER.CREATE", args: 1, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
-	{name: "CONSUMER.DURABLE.CREATE", args: 2, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
-	{name: "CONSUMER.INFO", args: 2, answer: "consumer_info_response", serve: (*call).consumerInfo},
-	{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: changing((*call).deleteConsumer)},
-	{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: changing((*call).pauseConsumer)},
-	{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: changing((*call).resetConsumer)},
-	{name: "CONSUMER.LIST", args: 1, answer: "consumer_list_response", serve: (*call).listConsumers},
-	{name: "CONSUMER.NAMES", args: 1, answer: "consumer_names_response", serve: (*call).nameConsumers},
-	{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
-}
-
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	err := k.coverFor(k.shown.Load().Config)

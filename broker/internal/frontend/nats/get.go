@@ -14,13 +14,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 )
 
-// getFunctions read single messages.
-var getFunctions = []function{
-	{name: "STREAM.MSG.GET", args: 1, answer: "stream_msg_get_response", serve: (*call).getMessage},
-	{name: "STREAM.MSG.DELETE", args: 1, answer: "stream_msg_delete_response", number: 10057, serve: (*call).deleteMessage},
-	{name: "DIRECT.GET", args: 1, serve: (*call).getDirect},
-}
-
 // record is a copy of a record, as NATS clients get it.
 type record struct {
 	subject []byte

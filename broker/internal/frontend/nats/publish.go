@@ -381,7 +381,7 @@ func (p *publication) refuse(err error) {
 		p.notStored(usual) // such an error comes while store runs, or after keep
 	}
 	if p.reply == "" {
-		if !usual || err == p.target.refuse {
+		if !usual || err == p.target.refuse || jsapi.RefusesHeader(e) {
 			p.conn.sayViolation("Publish", p.Subject, e)
 		}
 		return

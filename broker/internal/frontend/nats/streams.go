@@ -14,17 +14,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamFunctions make, change and describe streams.
-var streamFunctions = []function{
-	{name: "STREAM.CREATE", args: 1, answer: "stream_create_response", number: 10052, serve: (*call).createStream},
-	{name: "STREAM.UPDATE", args: 1, answer: "stream_update_response", number: 10052, serve: (*call).updateStream},
-	{name: "STREAM.DELETE", args: 1, answer: "stream_delete_response", number: 10050, anywhere: true, serve: (*call).deleteStream},
-	{name: "STREAM.INFO", args: 1, answer: "stream_info_response", serve: (*call).streamInfo},
-	{name: "STREAM.LIST", answer: "stream_list_response", serve: (*call).listStreams},
-	{name: "STREAM.NAMES", answer: "stream_names_response", serve: (*call).nameStreams},
-	{name: "STREAM.PURGE", args: 1, answer: "stream_purge_response", number: 10110, serve: (*call).purgeStream},
-}
-
 func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
 	opened, err := s.openStream(st)
 	if err != nil {

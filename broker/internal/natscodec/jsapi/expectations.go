@@ -47,9 +47,3 @@ func (e Expectations) LooksBack() bool { return e.SubjectLast != nil || e.LastID
 
 // FastSuffix ends the reply subjects of the messages of a fast batch.
 const FastSuffix = ".$FI"
-
-// RefusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
-var RefusedHeaders = map[string]*Error{
-	"Nats-Incr":     {400, 10168, "message counters is disabled: Tidewire has none"},
-	"Nats-Schedule": {400, 10188, "message schedules is disabled: Tidewire has none"},
-}

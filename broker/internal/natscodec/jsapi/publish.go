@@ -26,13 +26,19 @@ func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, may
 	if err := c.CheckTTL(m.Headers); err != nil {
 		return e, err
 	}
-	for _, h := range m.Headers {
-		if refusal := RefusedHeaders[h.Name]; refusal != nil {
+	for i, h := range m.Headers {
+		if refusal := Headers[h.Name].Refusal; refusal != nil {
 			return e, refusal
 		}
 		switch h.Name {
 		case protocol.IDHeader:
 			m.ID = string(h.Value)
+		case protocol.TraceDest:
+			m.Headers[i].Value = []byte(protocol.TraceDisabled)
+		case protocol.BatchCommit:
+			if refusal := CheckLevel(o.Head); refusal != nil {
+				return e, refusal
+			}
 		case protocol.ExpectedStream:
 			if string(h.Value) != c.Name {
 				return e, Refuse(400, 10060, "expected stream does not match")

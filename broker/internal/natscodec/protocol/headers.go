@@ -100,6 +100,7 @@ const (
 	ExpectedLastID        = "Nats-Expected-Last-Msg-Id"
 	ExpectedSubjectLast   = "Nats-Expected-Last-Subject-Sequence"
 	ExpectedSubjectOfLast = "Nats-Expected-Last-Subject-Sequence-Subject"
+	BatchCommit           = "Nats-Batch-Commit"
 )
 
 // WithHeader returns a copy of head with one more header.

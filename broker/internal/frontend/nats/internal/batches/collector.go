@@ -25,7 +25,7 @@ import (
 const (
 	idHeader       = "Nats-Batch-Id"
 	sequenceHeader = "Nats-Batch-Sequence"
-	commitHeader   = "Nats-Batch-Commit"
+	commitHeader   = protocol.BatchCommit
 )
 
 const (

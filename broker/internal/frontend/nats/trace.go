@@ -1,0 +1,81 @@
+package nats
+
+import (
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// mostTraced is how many subscribers a trace lists.
+const mostTraced = 100
+
+var errTraceDest = errors.New("a trace cannot go to JetStream: name another subject in " + protocol.TraceDest)
+
+// trace publishes to dest where a message would go, with the permissions and quotas of the client.
+func (c *conn) trace(o *protocol.Operation, dest string) {
+	report := &protocol.Operation{Verb: protocol.VerbPub, Subject: []byte(dest)}
+	err := errTraceDest
+	if !protocol.ForJetStream(report.Subject) {
+		err = c.mayPublish(report.Subject)
+	}
+	if err != nil {
+		c.violates("Publish", dest, err)
+		return
+	}
+	s, now := c.server, time.Now().UTC()
+	trace := protocol.Trace{Events: c.stepsOf(o),
+		Server: protocol.TraceServer{Name: s.name, ID: s.name, Cluster: s.self.Cluster, Version: jsapi.Version, Time: now}}
+	trace.Request.Size = len(o.Head) + len(o.Data)
+	for i := range trace.Events {
+		trace.Events[i].Time = now
+	}
+	report.Data, _ = json.Marshal(trace) // it has only texts, numbers and the current time
+	if len(report.Data) > protocol.MaxPayload {
+		c.violates("Publish", dest, errors.New("the trace is larger than a message may be"))
+	} else if t := c.target(report.Subject); t != nil {
+		c.store(t, report)
+	} else if c.charge(quota.Pass, report) == nil {
+		s.router.deliver(&message{subject: report.Subject, data: report.Data}) // also without echo
+	}
+}
+
+// stepsOf returns the way of a message through this node. It does not check the conditions that need the log.
+func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
+	subject := string(o.Subject)
+	steps := []protocol.TraceEvent{{Type: "in", Conn: c.id, Name: c.options.Name, Published: subject}}
+	if err := c.mayPublish(o.Subject); err != nil {
+		steps[0].Error = err.Error()
+		return steps
+	}
+	m := message{subject: o.Subject}
+	if t := c.target(o.Subject); t != nil {
+		step := protocol.TraceEvent{Type: "js", Stream: t.stream.Name, Stored: subject}
+		if _, err := (&publication{Message: client.Message{Subject: subject}, conn: c, target: t}).read(o); err != nil {
+			step.Error = err.Error()
+		}
+		steps = append(steps, step)
+	} else if !c.options.Echo {
+		m.without = c
+	}
+	groups, found := make(map[string]bool), c.server.router.find(&m, nil)
+	for _, s := range found[:min(len(found), mostTraced)] {
+		if groups[s.queue] { // only one member gets the message
+			continue
+		}
+		groups[s.queue] = s.queue != ""
+		step := protocol.TraceEvent{Type: "eg", Conn: s.conn.id}
+		if s.conn.route != nil {
+			step.Kind = 1
+		}
+		if c.open { // with ACLs, a publisher does not learn what others read
+			step.Filter, step.Queue = s.filter, s.queue
+		}
+		steps = append(steps, step)
+	}
+	return steps
+}
