@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js nats-cli help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -32,8 +32,8 @@ test: lint ## run the tests that need only Go and make, as any user: lint, unit,
 test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
 	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-crashes sim-planted others
 
-others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js
-	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js # deploy-check compiles while the others wait
+others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli
+	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli # deploy-check compiles while the others wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
@@ -113,20 +113,27 @@ fuzz: ## run each fuzz target for FUZZTIME (30s)
 			echo "$$pkg $$target"; $(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$pkg; \
 		done; done
 
-# nats-tests runs the tests $(1) of test/nats against a node and a NATS server, and with the tests $(2) against a cluster.
+# nats-tests runs test/nats against a node and a NATS server with the flags $(1), and against a cluster with $(2), if given.
 define nats-tests
-	cd test/nats && $(GO) test -count 1 -vet=off -run '^Test($(1))' .
-	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -vet=off -run '^Test($(1)$(2))' .
-	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -vet=off -run '^Test($(1))' .
+	cd test/nats && $(GO) test -count 1 -vet=off $(1) .
+	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -vet=off $(or $(2),$(1)) .
+	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -vet=off $(1) .
 endef
 
-nats: build build/nats-server ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command]
+# nats names the tests that it leaves to others, so no name makes a test miss every target.
+nats: build build/nats-server $(if $(ALL),nats-cli) ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also nats-cli]
 	cd test/nats && $(GO) vet .
-	$(call nats-tests,Core|Publish|Consume|KV$(if $(ALL),|CLI),|Cluster)
-	cd test/nats && $(GO) test -count 1 -vet=off -run '^TestSame$$' .
+	$(call nats-tests,-skip '^Test(CLI|JavaScript|Same|Cluster)',-skip '^Test(CLI|JavaScript|Same)')
+	cd test/nats && $(GO) test -count 1 -vet=off -run '^TestSame' .
 
 nats-js: build build/nats-server test/nats/js/node_modules ## do the same with the JavaScript client; needs npm
-	$(call nats-tests,JavaScript)
+	$(call nats-tests,-run '^TestJavaScript')
+
+nats-cli: build build/nats-server build/nats ## do the same with the nats command
+	$(call nats-tests,-run '^TestCLI')
+
+build/nats: test/nats/cli.mod
+	cd test/nats && $(GO) build -modfile=cli.mod -o ../../$@ github.com/nats-io/natscli/nats
 
 kafka: build ## run Go programs written for Kafka against clusters, also under kills and cuts, and test the mirror
 	cd test/kafka && $(GO) vet -tags franz ./...

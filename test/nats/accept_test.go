@@ -69,7 +69,6 @@ func TestMain(m *testing.M) {
 		}
 	}
 	code := m.Run()
-	removeCLI()
 	stop()
 	os.Exit(code)
 }
