@@ -78,6 +78,7 @@ type directory struct {
 
 	mu     sync.RWMutex
 	newest map[digest]place
+	peak   int                // the most keys that newest has had
 	start  storage.Offset     // trim has removed what is below it
 	older  map[digest][]place // up to keep-1 places before the newest, ascending
 }
@@ -125,6 +126,7 @@ func (d *directory) add(key digest, p place) {
 		d.older[key] = d.thin(d.older[key], before)
 	}
 	d.newest[key] = p
+	d.peak = max(d.peak, len(d.newest))
 }
 
 // thin adds the place that was the newest to the older ones. If there are too many then, a removed one goes, or else the oldest.
@@ -180,14 +182,21 @@ func (d *directory) newestBelow(key digest, o, end storage.Offset) bool {
 
 // tryNewest returns the place of a key's newest record. ok is false if a writer is in the way.
 func (d *directory) tryNewest(key digest) (p place, found, ok bool) {
+	if !d.tryRLock() {
+		return 0, false, false
+	}
+	defer d.mu.RUnlock()
+	p, found = d.newest[key]
+	return p, found, true
+}
+
+func (d *directory) tryRLock() bool {
 	for range 8 { // a writer rarely takes longer than a few attempts
 		if d.mu.TryRLock() {
-			defer d.mu.RUnlock()
-			p, found = d.newest[key]
-			return p, found, true
+			return true
 		}
 	}
-	return 0, false, false
+	return false
 }
 
 func (d *directory) getLocked(key digest) []place {

@@ -184,5 +184,11 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset) (*wire.Run
 	return run, nil
 }
 
-// Close frees the memory that the Keeper uses in the cache. Calls of other methods must have returned.
-func (k *Keeper) Close() { k.cfg.Cache.forget(k) }
+// Close frees the memory that the Keeper uses in the cache, and gives that of its keys back to Config.Memory.
+func (k *Keeper) Close() {
+	k.cfg.Cache.forget(k)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.closed = true
+	k.chargeLocked()
+}

@@ -17,8 +17,7 @@ const DefaultGrace = 24 * time.Hour
 
 // Config says what a Keeper keeps. A zero field means its default.
 type Config struct {
-	// Keep is how many records of each key stay. Default 1; at most MaxKeep. Each needs memory: about 50 bytes for a key, and 8 for each
-	// older record of it.
+	// Keep is how many records of each key stay. Default 1; at most MaxKeep. Each needs memory: see KeyBytes.
 	Keep int
 	// Grace is how long the record of a deletion stays, by the times of later records. Default 24 hours. A replica that was away for longer
 	// than half of it fetches all records again.
@@ -28,6 +27,8 @@ type Config struct {
 	// Young reports whether the record with an offset and a log append time is within the compaction lag. It then stays
 	// although a newer record has replaced it, unless a later record of its key is erased. Default: none is.
 	Young func(at storage.Offset, stamp int64) bool
+	// Memory is called with the bytes by which the directory has grown or shrunk. It must not block. Default: none.
+	Memory func(bytes int64)
 	// Cache keeps records that Get has read. Default: none.
 	Cache *Cache
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
@@ -70,6 +71,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.LongerGrace == nil {
 		c.LongerGrace = func() time.Duration { return 0 }
+	}
+	if c.Memory == nil {
+		c.Memory = func(int64) {}
 	}
 	if c.Young == nil {
 		c.Young = func(storage.Offset, int64) bool { return false }
@@ -117,10 +121,14 @@ type Keeper struct {
 	at       storage.Offset // the directory knows all records below it
 	restored uint64         // raft.Partition.Restored when the directory was begun
 	started  bool
+	closed   bool
+	charged  int64              // what Config.Memory knows of
 	contents map[uint64]content // of compacted segments, by ID
 
-	current atomic.Pointer[progress] // for Newest
-	scans   scans
+	current   atomic.Pointer[progress] // for Newest
+	keys      atomic.Int64             // in the directory, for Admit
+	allowance allowance
+	scans     scans
 
 	passing sync.Mutex      // held during a Pass; taken before mu; guards the fields below
 	damaged map[uint64]bool // segments that cannot be rewritten, by ID
@@ -161,6 +169,7 @@ func (k *Keeper) Keep(number func() int) {
 		k.cfg.Keep = n
 		if k.dir != nil {
 			k.dir.setKeep(n)
+			k.chargeLocked()
 		}
 	}
 }
@@ -195,6 +204,7 @@ func (k *Keeper) advance() (*directory, error) {
 		}
 	}
 	if now := k.current.Load(); now == nil || now.dir != k.dir || now.at != k.at {
+		k.chargeLocked()
 		k.current.Store(&progress{k.dir, k.at, k.restored})
 	}
 	return k.dir, nil

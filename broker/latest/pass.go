@@ -84,6 +84,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err != nil {
 		return done, err
 	}
+	defer k.release()
 	dir.trim(k.part.LogStart())
 	parts, over, err := k.parts(dir)
 	if err != nil {

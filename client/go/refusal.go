@@ -16,7 +16,12 @@ const mostDrops = 16
 // dropRefusedLocked fails only those records of a batch that a refusal is about, because they may come from different
 // callers. The others are sent again. It returns false if the refusal is about the whole batch, which has index i.
 func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
-	if b.count == 1 || b.whole || b.maybeStored || e.Value == 0 || e.Code != wire.CodeDenied && !wire.IsNeverDue(e) {
+	named := e.Records != ""
+	if named {
+		p.rounds = 0 // the later batches need not wait
+	}
+	aboutRecords := named || e.Value > 0 && (e.Code == wire.CodeDenied || wire.IsNeverDue(e))
+	if b.count == 1 || b.whole || b.maybeStored || !aboutRecords {
 		return false
 	}
 	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 && p.c.shared == nil {
@@ -29,9 +34,14 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	}
 	errs := make([]error, len(records))
 	for n := range records {
-		if e.Code == wire.CodeLimit {
+		switch {
+		case named:
+			if n/8 < len(e.Records) && e.Records[n/8]>>(n%8)&1 != 0 {
+				errs[n] = fromWire(e)
+			}
+		case e.Code == wire.CodeLimit:
 			errs[n] = neverDue(&records[n], e)
-		} else if e.Value <= uint64(len(records)) && sameRights(&records[n], &records[e.Value-1]) {
+		case e.Value <= uint64(len(records)) && sameRights(&records[n], &records[e.Value-1]):
 			errs[n] = &Error{Code: e.Code, Message: e.Message}
 		}
 	}

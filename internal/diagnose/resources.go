@@ -37,7 +37,14 @@ func (f *Finding) nameBusiest(nodes ...*Node) {
 // High reports whether the node has 80% of the connections that it may have.
 func (l *ConnectionLoad) High() bool { return l.Limit > 0 && 5*l.Open >= 4*l.Limit }
 
-// examineResources finds a node that runs out of connections or inodes.
+// Budget is memory that stored data fill, in bytes. At Limit the node refuses new keys.
+type Budget struct {
+	Holds string `json:"holds"`
+	Used  int64  `json:"used"`
+	Limit int64  `json:"limit"`
+}
+
+// examineResources finds a node that runs out of connections, memory or inodes.
 func examineResources(found *Findings, n *Node) {
 	if l := &n.Load; l.High() {
 		f := found.add(levelWarning, "connections-high", n.About(), "Node %d is running out of connections.", n.Id).
@@ -48,6 +55,14 @@ func examineResources(found *Findings, n *Node) {
 		}
 		f.do("Look for a client that leaks connections:", "client", "ls", "--node", n.Id, "--sort", "idle").
 			do("If all are needed, raise limits.max-connections. Its default follows the limit of open files (ulimit -n) and memory.limit.")
+	}
+	for _, b := range n.Budgets {
+		if 4*b.Used >= 3*b.Limit {
+			found.add(levelWarning, "memory-filling", n.About(), "Node %d is running out of memory for %s.", n.Id, b.Holds).
+				because("They take %s. At %s, the KV buckets that it leads refuse new %s.",
+					prose.Size(uint64(b.Used)), prose.Size(uint64(b.Limit)), b.Holds).
+				do("Raise memory.limit and restart the node, or purge what is not needed. Look for the largest streams:", "stream", "ls")
+		}
 	}
 	if n.NoInodes {
 		found.add(LevelProblem, "disk-no-inodes", n.About(), "The file system of node %d has no free inodes.", n.Id).

@@ -78,6 +78,7 @@ type NodeFacts struct {
 	MustLead     []MustLead
 
 	Load       ConnectionLoad
+	Budgets    []Budget
 	NoInodes   bool
 	Lateness   time.Duration // of its timers, on average in the last minute
 	Pauses     Pauses

@@ -83,7 +83,7 @@ var wireEntries = []Entry{
 		"A limit is reached: a quota, a limit on partitions or subjects, or one on what a connection may use. Or a delay is longer than its record lives. " +
 			"The message names the limit and its value.",
 		"Ask for less, or close what you do not need. `tidewire quota ls` shows your quotas. Limits on one connection are settings of the node (limits.*). " +
-			"How many partitions a node holds follows from its memory.limit. " +
+			"How many partitions and keys a node holds follows from its memory.limit. " +
 			"The limits on partitions and subjects of a stream cannot be raised."},
 	{Wire(40), "bad checksum",
 		"A batch changed on its way to the node: its CRC-32C is wrong.",

@@ -97,6 +97,8 @@ const (
 	ErrorOneBatch       ErrorBits = 8 // the error is about the batch whose first sequence is Sequence; the producer stays open
 
 	errorBitsDefined = ErrorRetriable | ErrorEndsCorr | ErrorEndsConnection | ErrorOneBatch
+
+	errorHasRecords ErrorBits = 16 // only in the frame: the field Records follows
 )
 
 // Error is the body of ERROR. It is also a Go error, so that a client can return it unchanged.
@@ -119,7 +121,7 @@ const (
 //
 //   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports
 //
-//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string
+//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string | [Records bytes]
 type Error struct {
 	Code       Code
 	Bits       ErrorBits
@@ -128,6 +130,10 @@ type Error struct {
 	Value      uint64        // depends on Code, see above; otherwise 0
 	Leader     string        // for NOT_LEADER, the leader's address if known; at most MaxText bytes
 	Message    string        // text for a person that says what happened and what to do; at most MaxMessage bytes
+
+	// Records is set if only some records of a batch cause its refusal, so that the others can be sent again. Bit i%8 of
+	// byte i/8 stands for record i. It needs ErrorOneBatch and FeatureRefusedRecords.
+	Records string
 }
 
 func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
@@ -145,12 +151,19 @@ func (e *Error) Is(target error) bool {
 func (e *Error) AppendTo(dst []byte, corr uint32) []byte {
 	dst, at := begin(dst, OpError, 0, corr)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(e.Code))
-	dst = append(dst, byte(e.Bits))
+	bits, hasRecords := e.Bits, e.Records != "" && e.Bits&ErrorOneBatch != 0
+	if hasRecords {
+		bits |= errorHasRecords
+	}
+	dst = append(dst, byte(bits))
 	dst = appendMs(dst, e.RetryAfter)
 	dst = binary.AppendUvarint(dst, e.Sequence)
 	dst = binary.AppendUvarint(dst, e.Value)
 	dst = appendText(dst, e.Leader, MaxText)
 	dst = appendText(dst, e.Message, MaxMessage)
+	if hasRecords {
+		dst = append(binary.AppendUvarint(dst, uint64(len(e.Records))), e.Records...)
+	}
 	return end(dst, at)
 }
 
@@ -164,6 +177,11 @@ func (e *Error) Decode(body []byte) error {
 	e.Value = d.uvarint("value")
 	e.Leader = d.text("leader", MaxText)
 	e.Message = d.text("message", MaxMessage)
+	if e.Records = ""; e.Bits&errorHasRecords != 0 && e.Bits&ErrorOneBatch != 0 {
+		if e.Bits, e.Records = e.Bits&^errorHasRecords, string(d.bytes("records")); d.err == nil && e.Records == "" {
+			d.fail("records is empty")
+		}
+	}
 	switch {
 	case d.err != nil:
 	case e.Code == 0:

@@ -70,6 +70,8 @@ const (
 	FeatureRejoin Features = 2097152
 	// FeaturePoll lets a worker learn that its queue has sent it all records that are ready: POLL.
 	FeaturePoll Features = 4194304
+	// FeatureRefusedRecords lets an ERROR about a batch name the records that it refuses: Error.Records.
+	FeatureRefusedRecords Features = 8388608
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -125,6 +125,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 			}
 		}
 	}
+	if err := p.admitKeys(b, raw); err != nil {
+		return err
+	}
 	keys, err := p.keysOf(w, b, raw, conditions)
 	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys,
 		Client: p.client}

@@ -66,6 +66,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 // addTroubles adds the parts of a status that only findings need.
 func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
+	s.Budgets = mg.keyBudgets()
 	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
 	if d := mg.lateness.Load(); d != nil {
@@ -179,4 +180,13 @@ func (mg *Manager) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.R
 		}
 	}
 	return out
+}
+
+// keyBudgets returns the budgets that stored keys and subjects fill.
+func (mg *Manager) keyBudgets() []diagnose.Budget {
+	m := mg.Memory
+	return []diagnose.Budget{
+		{Holds: "keys", Used: m.Keys.Used(), Limit: m.Keys.Limit()},
+		{Holds: "subjects", Used: m.Index.Used(), Limit: m.SubjectCeiling()},
+	}
 }

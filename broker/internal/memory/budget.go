@@ -16,6 +16,7 @@ type Memory struct {
 	Transit  Budget // messages that the node passes on for clients of gRPC, NATS and the console
 	Prefetch Budget // records that the node has read ahead for gRPC and HTTP readers
 	Index    Budget // what the node knows of the subjects of streams, for clients of NATS
+	Keys     Budget // the keys of KV buckets and other compacted streams
 
 	Total int64
 	// Connections returns how many bytes the connections need. The node sets it before it serves.
@@ -34,6 +35,7 @@ func New(limit int64) *Memory {
 		Transit:     Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
 		Prefetch:    Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
 		Index:       Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
+		Keys:        Budget{name: "keys", purpose: "the keys of KV buckets", limit: limit / 4},
 	}
 	for _, b := range m.Budgets() {
 		b.of = m
@@ -51,7 +53,9 @@ func (m *Memory) Free() int64 {
 }
 
 // Budgets returns all budgets.
-func (m *Memory) Budgets() []*Budget { return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index} }
+func (m *Memory) Budgets() []*Budget {
+	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys}
+}
 
 // Budget is the memory for one purpose.
 type Budget struct {

@@ -55,6 +55,7 @@ type NodeStatus struct {
 	// These come with Activity.
 	Load        diagnose.ConnectionLoad       `json:"load,omitzero"`
 	KafkaGroups []diagnose.KafkaGroup         `json:"kafka_groups,omitempty"`
+	Budgets     []diagnose.Budget             `json:"budgets,omitempty"`
 	NoInodes    bool                          `json:"no_inodes,omitempty"`
 	Lateness    time.Duration                 `json:"lateness,omitempty"`
 	Pauses      diagnose.Pauses               `json:"pauses,omitzero"`

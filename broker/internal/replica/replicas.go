@@ -38,7 +38,7 @@ type Replicas struct {
 func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps}
 	rs.Partitions.init()
-	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(latestMemory)
+	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(min(latestMemory, rs.Config().MemoryLimit/16))
 	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)
 	rs.SweepSoon, rs.EndSoon = make(chan struct{}, 1), make(chan struct{}, 1)
 

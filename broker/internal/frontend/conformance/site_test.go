@@ -44,6 +44,11 @@ var sites = map[string]func(*testing.T) *site{
 		return &site{nodes: StartCluster(t, 3, openDoors, Tiers(t.TempDir()), func(c *env.Config) { c.HotMemory, c.KeepInterval = 1, 100*time.Millisecond })}
 	},
 	"single": func(t *testing.T) *site { return &site{nodes: []*node.Node{StartNode(t, t.TempDir(), openDoors)}} },
+	"crowded": func(t *testing.T) *site { // keys have filled its memory
+		n := StartNode(t, t.TempDir(), openDoors)
+		n.Memory.Keys.Add(n.Memory.Keys.Limit())
+		return &site{nodes: []*node.Node{n}}
+	},
 	"switched": func(t *testing.T) *site {
 		s, free := &site{cables: nodeswitch.New(t)}, NewAlike(t, 3, nil).Addresses
 		s.nodes = StartCluster(t, 3, openDoors, func(c *env.Config) {

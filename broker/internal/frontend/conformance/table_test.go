@@ -152,6 +152,11 @@ var table = []behaviour{
 		on(succeedsBesideDenied, reads, only(put, restore)),
 		not(sharesNothing, removals, changes),
 	}},
+	{"no memory for keys", "crowded", []row{
+		on(refusesNewKey, only(publish, put)),
+		not("the keys of a copy exist already", only(restore)),
+		not(storesNothing, reads, removals, changes),
+	}},
 	{"full disk", "single", []row{
 		on(refusesWhenFull, writes, only(createStream)),
 		on(goesOnWhenFull, reads, removals, only(updateStream, deleteStream, seekConsumer, removeConsumer)),
@@ -451,6 +456,18 @@ func missesExpired(c *cell) {
 	c.build()
 	Eventually(c.t, "the target has expired", func() bool { got, err := c.admin.get(c, true); return err == nil && len(got) == 0 })
 	c.finds(first, last)
+}
+
+func refusesNewKey(c *cell) {
+	c.planStore()
+	c.records = nil
+	c.build()
+	c.must(nil, ReplicaOn(c.t, c.user.node, c.stream).Latest.Advance()) // until then a client has to send its batch again
+	if strings.Contains(strings.ToLower(c.door.describe().ways[c.way].name), "delete") {
+		c.succeeds()
+	} else if err := c.refused(); !strings.Contains(err.Error(), "takes no new keys") || c.door == kafkaDoor && !c.isFinal(err) {
+		c.t.Errorf("the refusal does not name the keys, or is not final: %v", err)
+	}
 }
 
 // A full disk.

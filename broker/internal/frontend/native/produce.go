@@ -122,6 +122,9 @@ func (p *producer) refuse(sequence uint64, err error) {
 	if one, ok := errors.AsType[*engine.RecordError](err); ok && we.Code == wire.CodeDenied {
 		we.Value = uint64(one.Index + 1)
 	}
+	if p.session.features&wire.FeatureRefusedRecords == 0 {
+		we.Records = ""
+	}
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence
 	p.session.out = we.AppendTo(p.session.output(), p.corr)

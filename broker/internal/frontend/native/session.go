@@ -228,7 +228,8 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll)
+		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
+		wire.FeatureRefusedRecords)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,

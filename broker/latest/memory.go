@@ -1,0 +1,118 @@
+package latest
+
+import (
+	"maps"
+	"math/bits"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// KeyBytes returns how much memory a key counts for, if so many of its records are kept. It is the cost just after the
+// hash tables have grown, with a full history: updates are never refused, so they must need no more.
+func KeyBytes(keep int) int64 {
+	const newest, older = 64, 112
+	if keep <= 1 {
+		return newest
+	}
+	return newest + older + 8<<bits.Len(uint(keep-2))
+}
+
+// chargeLocked tells Config.Memory how the size of the directory has changed.
+func (k *Keeper) chargeLocked() {
+	var keys int64
+	if k.dir != nil && !k.closed {
+		keys = int64(k.dir.size())
+	}
+	bytes := keys * KeyBytes(k.cfg.Keep)
+	k.cfg.Memory(bytes - k.charged)
+	k.charged = bytes
+	k.keys.Store(keys)
+}
+
+// release frees the memory of the keys that a pass has removed.
+func (k *Keeper) release() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.dir.shrink()
+	k.chargeLocked()
+}
+
+// shrink copies the tables if most of their keys are gone, because a map never gets smaller.
+func (d *directory) shrink() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.newest) < d.peak/2 {
+		d.newest, d.older, d.peak = maps.Collect(maps.All(d.newest)), maps.Collect(maps.All(d.older)), len(d.newest)
+	}
+}
+
+// Admission is the answer of Admit. The zero value admits the batch.
+type Admission struct {
+	Refused []uint32 // the indexes of the records with new keys for which there is no room
+	Wait    bool     // the directory cannot tell yet, so the batch has to come again
+	Advance bool     // the caller has to call Advance soon
+}
+
+// allowance lets a leader admit new keys near the limit, although its directory lags behind the log.
+type allowance struct {
+	mu      sync.Mutex
+	term    storage.Term   // in which barrier was set; 0: it is not
+	barrier storage.Offset // the directory has to get here before its answers count
+	taken   int64          // new keys that were admitted after the barrier
+}
+
+// unreadRecords is how many records the directory may lack before Admit asks for Advance.
+const unreadRecords = 1 << 13
+
+// Admit decides whether the leader takes a batch, whose records are in raw. room gets the number of keys in the
+// directory, and returns how many more it may have. The last batch may exceed that. Tombstones and records of known keys
+// need no room. Admit does not block, and looks at the records only near the limit.
+func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func(keys int64) int64) Admission {
+	now, tail := k.current.Load(), k.part.Tail()
+	left := room(k.keys.Load())
+	if now == nil || now.restored != k.part.Restored() { // publishers do not wait for a large bucket to open
+		return Admission{Wait: left <= 0, Advance: true}
+	}
+	unread := int64(tail - min(tail, now.at))
+	admitted, a := Admission{Advance: unread > unreadRecords}, &k.allowance
+	var fresh []uint32
+	if unread+int64(b.Count) > left {
+		var ok bool
+		if fresh, ok = now.dir.tryLacks(b.Iterate(raw)); len(fresh) == 0 {
+			return Admission{Wait: !ok}
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(fresh) == 0 {
+		a.term = 0
+		return admitted
+	}
+	if term, spent := k.part.Group().Term(), a.taken > 0 && a.taken >= left; a.term != term || spent {
+		a.term, a.barrier, a.taken = term, tail, 0
+	}
+	switch {
+	case now.at < a.barrier:
+		return Admission{Wait: true, Advance: true}
+	case left <= 0:
+		return Admission{Refused: fresh}
+	}
+	a.taken += int64(len(fresh))
+	return Admission{Advance: true}
+}
+
+// tryLacks returns the indexes of the values whose keys the directory lacks. ok is false if a writer is in the way.
+func (d *directory) tryLacks(it wire.Iterator) (fresh []uint32, ok bool) {
+	if !d.tryRLock() {
+		return nil, false
+	}
+	defer d.mu.RUnlock()
+	for rec := (wire.Record{}); it.Next(&rec); {
+		if _, known := d.newest[digestOf(KeyOf(&rec))]; !known && !Deletes(&rec) {
+			fresh = append(fresh, uint32(rec.OffsetDelta))
+		}
+	}
+	return fresh, true
+}
