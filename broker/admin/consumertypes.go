@@ -65,10 +65,12 @@ type ConsumerState struct {
 	Rejoining    bool              `json:",omitempty"`
 	PausedUntil  int64             `json:",omitempty"` // Unix ms
 	Halted       string            `json:",omitempty"`
-	Delayed      uint64            `json:",omitempty"`
-	NextDue      int64             `json:",omitempty"` // Unix ms
-	OldestDelay  int64             `json:",omitempty"` // ms
-	LongestDelay int64             `json:",omitempty"` // ms
+
+	MembersPaused bool   `json:",omitempty"` // the owner of the partition has paused it, or all workers have
+	Delayed       uint64 `json:",omitempty"`
+	NextDue       int64  `json:",omitempty"` // Unix ms
+	OldestDelay   int64  `json:",omitempty"` // ms
+	LongestDelay  int64  `json:",omitempty"` // ms
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 

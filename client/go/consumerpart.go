@@ -97,6 +97,7 @@ func (p *consumerPart) ask(*wire.Consume) {}
 func (p *consumerPart) resends() bool { return p.unconfirmed > p.floor && !p.owned && !p.fenced }
 
 func (p *consumerPart) joined(s *memberSession) {
+	s.tellPausedLocked(p.c.paused.has(p))
 	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition
 		p.fenceLocked()
 	}

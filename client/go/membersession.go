@@ -19,6 +19,7 @@ type memberSession struct {
 	// Guarded by member.mu.
 	live       bool   // neither side has ended the conversation
 	ready      bool   // the node has accepted the member
+	paused     bool   // the node knows of a pause
 	granted    int64  // how many bytes the node may send ahead
 	most       int64  // up to which granted grows
 	uncredited int64  // processed bytes for which the node has no new credit yet

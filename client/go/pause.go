@@ -44,12 +44,22 @@ func (c *Consumer) changePauses(change func(*pauses)) {
 	defer c.m.mu.Unlock()
 	change(&c.paused)
 	for _, s := range c.m.sessionsLocked() {
-		if !c.paused.has(s.p.kind.(*consumerPart)) {
+		paused := c.paused.has(s.p.kind.(*consumerPart))
+		if s.tellPausedLocked(paused); !paused {
 			s.requeueLocked()
 		}
 	}
 	if p := c.part; p != nil && c.paused.has(p) && !c.void.Swap(true) {
 		p.session.requeueLocked(c.records.d)
+	}
+}
+
+// tellPausedLocked keeps the node from taking a paused member for one that hangs.
+func (s *memberSession) tellPausedLocked(paused bool) {
+	if s.paused != paused && s.live && s.cn.welcome.Features&wire.FeaturePaused != 0 {
+		s.paused = paused
+		s.cn.out.add(wire.Paused{Paused: paused}.AppendTo(nil, s.corr))
+		s.cn.out.writeSoon()
 	}
 }
 
@@ -75,6 +85,7 @@ func (q *Queue) Pause() {
 	q.paused = true
 	for _, s := range q.m.sessionsLocked() {
 		s.p.kind.(*queuePart).askForLocked(0)
+		s.tellPausedLocked(true)
 	}
 	q.returnAllLocked()
 }
@@ -85,6 +96,9 @@ func (q *Queue) Resume() {
 	defer q.m.mu.Unlock()
 	if !q.paused {
 		return
+	}
+	for _, s := range q.m.sessionsLocked() {
+		s.tellPausedLocked(false)
 	}
 	if q.paused = false; q.onDemand {
 		q.askLocked()

@@ -457,7 +457,8 @@ func (p *queuePart) ask(q *wire.Consume) {
 	}
 }
 
-func (p *queuePart) joined(*memberSession) {
+func (p *queuePart) joined(s *memberSession) {
+	s.tellPausedLocked(p.q.paused)
 	p.answered, p.repeated, p.limited = 0, 0, false
 	p.sendAgainLocked()
 	if p.q.paused {

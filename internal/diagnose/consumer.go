@@ -83,9 +83,17 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 	}
 }
 
+// Temporary reports whether a consumer that expires after this time without members is meant to end with its client.
+func Temporary(expire time.Duration) bool { return expire > 0 && expire <= abandonedAfter }
+
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	var own Findings
+	crashes := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
+	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes { // it waits to expire, and nobody waits for its records
+		s.examineGivenUp(found, c)
+		return
+	}
 	if p := pausedIn(c); p != nil {
 		s.explainPaused(&own, c, p)
 	} else if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineCoordinated(&own, c) {
@@ -158,7 +166,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	failures := s.failuresOf(c)
 	restarts := failures.exitsWithin(idle) || failures.redelivered.continues()
 	absent := len(c.Members) == 0 && !restarts
-	switch blocked := blockedIn(c, patience); {
+	switch blocked, stuck := blockedIn(c, patience), s.stuckIn(c); {
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
 			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
@@ -185,11 +193,18 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainAllFail(found, c, &failures.redelivered, blocked[0])
 	case len(blocked) > 0:
 		s.explainBlocked(found, c, blocked)
-	case idle >= patience && !restarts && idle < FailureWindow && s.busyElsewhere(c):
+	case len(stuck) > 0, restarts && c.Queue == nil:
+		s.explainStuck(found, c, stuck)
+	case slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return p.MembersPaused && s.storedFor(p) >= s.Lag(c) }):
+		level := levelNote
+		if s.Lag(c) >= longPause {
+			level = levelWarning
+		}
+		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused by its application.", c.Name).
+			because("It has %s.", s.left(c)).do("If that is not intended, look in its log why it does not call Resume.")
+	case idle >= patience:
 		s.explainBehind(found, c).because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
 			c.MostIdle.Stream, c.MostIdle.Partition, prose.Roughly(idle))
-	case idle >= patience, restarts && c.Queue == nil:
-		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
 	case s.Lag(c)-idle >= patience, s.Lag(c)-idle >= patience/3 && c.Speed < keepingUp*s.arriving(c):
@@ -241,10 +256,11 @@ func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args
 // blockedIn returns the partitions in which the oldest record of a queue is not finished, whatever the later ones do. Those with most
 // failures come first.
 func blockedIn(c *adminv1.Consumer, patience time.Duration) (all []*adminv1.ConsumerPartition) {
+	round := queueRound(c)
 	for _, p := range c.PartitionStates {
 		failures, held := p.Oldest.GetFailures(), p.PositionIdle.AsDuration()
 		if c.Queue != nil && p.Oldest != nil && (failures >= manyFailures && held >= failingFor || failures > 0 && held >= patience ||
-			p.InFlight > 0 && held >= 2*patience) {
+			p.InFlight > 0 && held >= 2*patience+round) {
 			all = append(all, p)
 		}
 	}

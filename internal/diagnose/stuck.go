@@ -1,17 +1,22 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// explainStuck adds a consumer whose members finish nothing in a partition.
-func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
+// explainStuck adds a consumer whose members finish nothing in some partitions, the most idle one first.
+func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*adminv1.ConsumerPartition) {
 	p := c.MostIdle
+	if len(stuck) > 0 && !slices.ContainsFunc(stuck, func(q *adminv1.ConsumerPartition) bool { return q.Owner == p.Owner }) {
+		p = stuck[0] // the most idle partition only waits for its turn
+	}
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 		"Consumer %s is stuck: it has processed nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
@@ -21,7 +26,6 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			return
 		}
 	}
-	stuck := slices.DeleteFunc(slices.Clone(c.PartitionStates), func(p *adminv1.ConsumerPartition) bool { return p.Idle.AsDuration() < ShortStall })
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
 	case failures.replaced.continues():
@@ -46,10 +50,12 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
 			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
 		return
-	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c):
+	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c, p):
 		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, "+
 			"or keeps retrying the record at offset %d.",
 			p.Owner, offset)
+	case c.Queue == nil && p.Owner != "" && s.isKafka(c):
+		f.because("Member %s has paused the partition, hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case c.Queue == nil && p.Owner != "":
 		f.because("The client %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case c.Queue == nil && c.Speed > 0:
@@ -65,8 +71,11 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
 	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
-	if c.Queue == nil && (len(stuck) <= 1 || s.failuresOf(c).exitsWithin(p.Idle.AsDuration())) { // otherwise no record is suspect
-		s.adviseRead(f, c, p, offset)
+	exits := s.failuresOf(c).exitsWithin(p.Idle.AsDuration())
+	if c.Queue != nil || len(stuck) > 1 && !exits { // no record is suspect
+		return
+	}
+	if s.adviseRead(f, c, p, offset); exits || !s.isKafka(c) { // a Kafka client does not say that it has paused
 		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
 			"consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
@@ -109,17 +118,55 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 			"and extend any fixed list of partitions that they assign. See all partitions:", "consumer", "show", c.Name)
 }
 
-// busyElsewhere reports whether the owner of a group's most idle partition is working off the backlog of another one.
-// Kafka clients process a large fetch of one partition before the next.
-func (s *Snapshot) busyElsewhere(c *adminv1.Consumer) bool {
-	return c.MostIdle.Owner != "" && c.Speed > 0 && s.isKafka(c) && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && s.storedFor(p) >= ShortStall
+// largestTurn is how many records of one partition a member may process before it turns to the next.
+const largestTurn = 1 << 16
+
+// stuckIn returns the partitions in which a consumer makes no progress, the most idle one first. Clients process a large
+// fetch of one partition before the next, so a partition may wait while its owner works off the backlog of another.
+func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartition) {
+	round := queueRound(c)
+	busy := make(map[string]bool) // by owner; a queue has none
+	for _, p := range c.PartitionStates {
+		works := p.Idle.AsDuration() < patienceFor(c) && !p.MembersPaused && (p.Owner != "" || c.Queue != nil)
+		busy[p.Owner] = busy[p.Owner] || works && (s.storedFor(p) >= patienceFor(c) || s.catchesUp(p))
+	}
+	for _, p := range c.PartitionStates {
+		idle := p.Idle.AsDuration()
+		passedOver := idle >= FailureWindow && idle.Seconds()*c.Speed > largestTurn*float64(c.Partitions)
+		if c.Queue != nil {
+			passedOver = idle >= patienceFor(c)+round
+		}
+		if idle >= patienceFor(c) && (!busy[p.Owner] || passedOver) {
+			stuck = append(stuck, p)
+		}
+	}
+	slices.SortStableFunc(stuck, func(a, b *adminv1.ConsumerPartition) int {
+		return cmp.Compare(b.Idle.AsDuration(), a.Idle.AsDuration())
 	})
+	return stuck
 }
 
-// worksElsewhere reports whether the owner of a group's most idle partition seems to commit in another one.
-func worksElsewhere(c *adminv1.Consumer) bool {
+// queueRound returns how long a record may wait at a worker: twice the time for all that the workers have prefetched.
+func queueRound(c *adminv1.Consumer) time.Duration {
+	var records, each float64
+	for _, p := range c.PartitionStates {
+		records += float64(max(p.InFlight, min(p.Lag.GetRecords(), 1)))
+		if acks := p.Speed > 0 || p.Idle != nil && p.Idle.AsDuration() < patienceFor(c); acks {
+			each = min(1/c.Speed, patienceFor(c).Seconds())
+		}
+	}
+	return time.Duration(min(2*(records-1)*each, FailureWindow.Seconds())) * time.Second
+}
+
+// catchesUp reports whether a consumer has just processed far more records in a partition than have arrived.
+func (s *Snapshot) catchesUp(p *adminv1.ConsumerPartition) bool {
+	st := s.Named[p.Stream]
+	return st != nil && int(p.Partition) < len(st.Groups) && p.Speed > 2*st.Groups[p.Partition].Records
+}
+
+// worksElsewhere reports whether the owner of a stuck partition seems to commit in another one.
+func worksElsewhere(c *adminv1.Consumer, stuck *adminv1.ConsumerPartition) bool {
 	return c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-		return p.Owner == c.MostIdle.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
+		return p.Owner == stuck.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
 	})
 }

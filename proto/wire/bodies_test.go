@@ -58,6 +58,7 @@ type (
 	consumeKeepBody struct{ consumeBody }
 	consumeJoinBody struct{ consumeBody }
 	storedBody      struct{ Stored }
+	pausedBody      struct{ Paused }
 	pollBody        struct{ Poll }
 	settingsBody    struct{ Settings }
 	settledBody     struct{ Settled }
@@ -97,6 +98,7 @@ func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.A
 func (b *consumeKeepBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 1) }
 func (b *consumeJoinBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 2) }
 func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *pausedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *settingsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *settledBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
@@ -286,6 +288,8 @@ func newBody(op Op, version uint8) body {
 		return new(consumeBody)
 	case OpStored:
 		return new(storedBody)
+	case OpPaused:
+		return new(pausedBody)
 	case OpPoll:
 		return new(pollBody)
 	case OpSettings:

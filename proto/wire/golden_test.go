@@ -197,6 +197,7 @@ var vectors = []vector{
 	}}}},
 	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41}}},
 	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
+	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
 	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},
 	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},

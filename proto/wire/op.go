@@ -42,6 +42,7 @@ const (
 	OpBacklog  Op = 60 // to client: answers LAG
 	OpStored   Op = 61 // to client: the consumer as the partition stores it; needs FeatureRejoin
 	OpPoll     Op = 62 // both: the queue has sent all records that are ready; needs FeaturePoll
+	OpPaused   Op = 63 // to node: the application of a member pauses or resumes; needs FeaturePaused
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -52,7 +53,8 @@ var opNames = [256]string{
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
-	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL", OpRaft: "RAFT",
+	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL",
+	OpPaused: "PAUSED", OpRaft: "RAFT",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -72,6 +72,8 @@ const (
 	FeaturePoll Features = 4194304
 	// FeatureRefusedRecords lets an ERROR about a batch name the records that it refuses: Error.Records.
 	FeatureRefusedRecords Features = 8388608
+	// FeaturePaused lets a member say that its application has paused: PAUSED.
+	FeaturePaused Features = 16777216
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

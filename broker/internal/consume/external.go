@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -215,7 +216,11 @@ func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use])
 	}
 	u := use.Load()
 	s.InFlight, s.Waiting = uint64(u.Held), uint64(u.Due)
-	if time.Since(u.Used) < max(consumers.DefaultAckWait, s.Config.AckWait)+DefaultSession { // clients are silent while they work
+	silence := DefaultSession
+	if u.Held > 0 || !diagnose.Temporary(s.Config.Expire) { // clients are silent while they work
+		silence += max(consumers.DefaultAckWait, s.Config.AckWait)
+	}
+	if time.Since(u.Used) < silence {
 		s.Members = append(s.Members, externalMember)
 	}
 	if u.Failure.Deliveries > 0 && u.Failure.Offset >= s.Floor {

@@ -51,6 +51,8 @@ type Member struct {
 	Sent    atomic.Uint64 // the member has got all records below this offset
 	Skipped atomic.Uint64 // from sent to this offset, the member wants no record
 
+	Paused atomic.Bool // its application has paused the partition
+
 	of *Partition // its mu guards the fields below
 
 	group    *group

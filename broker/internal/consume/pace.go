@@ -33,7 +33,7 @@ type consumerSample struct {
 
 // next returns the sample that follows s. known is false if s is no sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
-	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0
+	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.MembersPaused
 	if finished := c.Passed(); afresh || finished != s.finished {
 		s.finished, s.moved = finished, now
 	}

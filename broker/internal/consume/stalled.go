@@ -24,7 +24,7 @@ func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 	for _, g := range a.groups {
 		g.recheckLocked(now)
 		switch {
-		case g.owner == nil || g.granting || g.owner.Sent.Load() <= g.finishedLocked():
+		case g.owner == nil || g.granting || g.owner.Paused.Load() || g.owner.Sent.Load() <= g.finishedLocked():
 			g.stalled = time.Time{}
 		case g.stalled.IsZero():
 			g.stalled = now

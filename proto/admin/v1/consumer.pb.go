@@ -455,7 +455,11 @@ type ConsumerPartition struct {
 	// The delay that lag.oldest includes. Retention counts the age of that record from so much earlier. Absent if it has no delay.
 	OldestDelay *durationpb.Duration `protobuf:"bytes,26,opt,name=oldest_delay,json=oldestDelay,proto3" json:"oldest_delay,omitempty"`
 	// The longest delay among the delayed records. Absent if there are none.
-	LongestDelay  *durationpb.Duration `protobuf:"bytes,27,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
+	LongestDelay *durationpb.Duration `protobuf:"bytes,27,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
+	// The application has paused: the owner of the partition, or all workers of a queue. Only Go clients say so.
+	MembersPaused bool `protobuf:"varint,28,opt,name=members_paused,json=membersPaused,proto3" json:"members_paused,omitempty"`
+	// Records that the consumer has recently processed here, per second.
+	Speed         float64 `protobuf:"fixed64,29,opt,name=speed,proto3" json:"speed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -677,6 +681,20 @@ func (x *ConsumerPartition) GetLongestDelay() *durationpb.Duration {
 		return x.LongestDelay
 	}
 	return nil
+}
+
+func (x *ConsumerPartition) GetMembersPaused() bool {
+	if x != nil {
+		return x.MembersPaused
+	}
+	return false
+}
+
+func (x *ConsumerPartition) GetSpeed() float64 {
+	if x != nil {
+		return x.Speed
+	}
+	return 0
 }
 
 // UnfinishedRecord is a record that a consumer has not processed.
@@ -2042,7 +2060,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xb1\b\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xee\b\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -2072,7 +2090,9 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\adelayed\x18\x18 \x01(\x04R\adelayed\x125\n" +
 	"\bnext_due\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12<\n" +
 	"\foldest_delay\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\voldestDelay\x12>\n" +
-	"\rlongest_delay\x18\x1b \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\"\xad\x01\n" +
+	"\rlongest_delay\x18\x1b \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\x12%\n" +
+	"\x0emembers_paused\x18\x1c \x01(\bR\rmembersPaused\x12\x14\n" +
+	"\x05speed\x18\x1d \x01(\x01R\x05speed\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +

@@ -36,7 +36,7 @@ var nativeDoor = &adapter[*native]{
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES",
 			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG RAFT",
-			"it describes, and returns no record":        "LAG",
+			"it describes, and returns no record":        "LAG PAUSED",
 		},
 	},
 	dial: dialNative,

@@ -230,6 +230,17 @@ func (s *session) poll(f wire.Frame) error {
 	return nil
 }
 
+// pausedFrame serves PAUSED.
+func (s *session) pausedFrame(f wire.Frame) error {
+	s.costly = true
+	var p wire.Paused
+	err := p.Decode(f.Body)
+	if m, ok := s.conversations[f.Corr].(*consumption); ok && err == nil {
+		m.member.Paused.Store(p.Paused)
+	}
+	return err
+}
+
 // lag serves LAG. It needs no permission, because the node ends a member that loses one.
 func (s *session) lag(corr uint32, q wire.Lag) error {
 	m, ok := s.conversations[q.Member].(*consumption)

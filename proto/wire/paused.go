@@ -1,0 +1,27 @@
+package wire
+
+// Paused is the body of PAUSED, by which a member says whether its application has paused the partition. It changes no
+// delivery. The node needs it to tell a pause from a member that hangs.
+//
+//	Paused u8: 0 or 1
+type Paused struct{ Paused bool }
+
+// AppendTo appends a PAUSED frame; corr is the member.
+func (p Paused) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpPaused, 0, corr)
+	var state byte
+	if p.Paused {
+		state = 1
+	}
+	return end(append(dst, state), at)
+}
+
+// Decode decodes the body of a PAUSED.
+func (p *Paused) Decode(body []byte) error {
+	d := decoder{what: "PAUSED", b: body}
+	state := d.u8("paused")
+	if p.Paused = state == 1; state > 1 {
+		d.fail("paused is %d, not 0 or 1", state)
+	}
+	return d.done()
+}
