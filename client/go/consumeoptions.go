@@ -33,6 +33,7 @@ type consumeConfig struct {
 	maxInFlight int
 	onDemand    bool
 	joinAll     bool
+	join        wire.Join
 	rebalance   rebalanceFuncs
 }
 
@@ -88,6 +89,11 @@ func MoreFilters(filters ...string) MemberOption {
 // application. All of them then have the consumer with its settings. By default the calls return after the first
 // leader, and the client joins the others in the background.
 func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinAll = true }) }
+
+// AsStored keeps Client.Consumer and Client.Queue from changing the consumer: if it has other filters, the member gets
+// ErrConsumerExists. They still create one that does not exist. It excludes settings such as AckWait, and nodes of
+// version 0.2.0 ignore it.
+func AsStored() MemberOption { return memberFunc(func(c *consumeConfig) { c.join = wire.JoinAdded }) }
 
 // AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend
 // gives more time for one record. A record may wait in the client for up to a quarter of this time before the
@@ -149,6 +155,7 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
 	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
+	check(c.join == wire.JoinDeclare || c.given == 0, "AsStored: it changes no setting, so leave the settings out")
 	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)
 	if kind == wire.KindQueue {
 		check(inRange(s.AckWait), "AckWait: %v is out of range", s.AckWait)

@@ -36,6 +36,7 @@ type member struct {
 	room        link.Room // nil: the window does not grow
 	held        held
 	joinAll     bool
+	firstJoin   wire.Join
 	ask         wire.Consume  // what all CONSUME frames have in common
 	needs       wire.Features // that the nodes must have besides consumers
 	newPart     func(p *memberPart) partKind
@@ -78,17 +79,18 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 		return nil, err
 	}
 	return &member{
-		c:       c,
-		window:  int64(cfg.window),
-		room:    roomFor(ctx, cfg.fixed),
-		held:    held{link.MemoryOf(ctx)},
-		joinAll: cfg.joinAll,
-		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
-		stored:  cfg.settings,
-		parts:   make(map[partitionKey]*memberPart),
-		wake:    make(chan struct{}, 1),
-		done:    make(chan struct{}),
-		changed: make(chan struct{}),
+		c:         c,
+		window:    int64(cfg.window),
+		room:      roomFor(ctx, cfg.fixed),
+		held:      held{link.MemoryOf(ctx)},
+		joinAll:   cfg.joinAll,
+		firstJoin: cfg.join,
+		ask:       wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
+		stored:    cfg.settings,
+		parts:     make(map[partitionKey]*memberPart),
+		wake:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
+		changed:   make(chan struct{}),
 	}, nil
 }
 
@@ -265,7 +267,7 @@ func (m *member) joinNew(top *wire.Topology, start wire.Start) {
 		for n := range info.Partitions {
 			key := partitionKey{info.ID, uint32(n)}
 			if m.err == nil && m.parts[key] == nil {
-				p := &memberPart{m: m, stream: st, number: key.partition, start: start}
+				p := &memberPart{m: m, stream: st, number: key.partition, start: start, join: m.firstJoin}
 				if m.begun && m.joined {
 					p.join = wire.JoinAdded
 				}

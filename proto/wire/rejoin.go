@@ -9,7 +9,7 @@ type Join uint8
 const (
 	JoinDeclare Join = 0 // the member starts: it creates the consumer, or changes it
 	JoinAgain   Join = 1 // the member was in this partition before: it creates the consumer only if that can have expired
-	JoinAdded   Join = 2 // the partition is newer than the member: it gets the consumer if it lacks it
+	JoinAdded   Join = 2 // the member adds the consumer if the partition lacks it, for example to a new partition
 )
 
 // Stored is the body of STORED: what a member needs for its later joins. It follows the OK of CONSUME, and each change.

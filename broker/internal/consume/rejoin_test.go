@@ -135,6 +135,15 @@ func TestRejoinKeepsAnotherFilter(t *testing.T) {
 	s.reads(s.join(client.MoreFilters("*.old")), "a b")
 }
 
+func TestJoinAsStored(t *testing.T) {
+	s := openShop(t)
+	s.is(s.join(client.AsStored()).Close(), nil)
+	s.put("orders.new", 0, "a")
+	_, err := s.Consumer(s.ctx, "billing", "*.old", client.AsStored())
+	s.is(err, client.ErrConsumerExists)
+	s.reads(s.join(client.AsStored()), "a")
+}
+
 func TestRejoinKeepsARemoval(t *testing.T) {
 	s := openShop(t)
 	r := s.remote()

@@ -56,12 +56,12 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	var changed string
 	if err == nil && v.queue != "" {
 		var q *client.Queue
-		if q, err = cl.Queue(asking, v.queue, filters[0], more, start); err == nil {
+		if q, err = cl.Queue(asking, v.queue, filters[0], more, start, client.AsStored()); err == nil {
 			records, leave, changed = v.worked(ctx, q), q.Close, q.Changed()
 		}
 	} else if err == nil {
 		var of *client.Consumer
-		if of, err = cl.Consumer(asking, v.as, filters[0], more, start); err == nil {
+		if of, err = cl.Consumer(asking, v.as, filters[0], more, start, client.AsStored()); err == nil {
 			records, leave, changed = v.consumed(ctx, of), of.Close, of.Changed()
 		}
 	}
@@ -71,7 +71,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: err}
 	}
-	if changed != "" { // the admin API did not answer, or another client was faster
+	if changed != "" { // only at an older node
 		fmt.Fprintln(v.App.Err, "note:", changed)
 	}
 	v.notePause(old)
