@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -44,16 +46,19 @@ func (p *Partition) LossOf(start, end uint64) *Loss {
 	return nil
 }
 
-// Span returns the number of offsets in [start, end) that no recovery has skipped.
-func (p *Partition) Span(start, end uint64) uint64 {
-	count := end - min(start, end)
+// Skipped returns the offsets that recoveries have skipped, including those of dismissed losses.
+func (p *Partition) Skipped() offsets.Skipped {
+	var all offsets.Set
 	for _, l := range p.Losses {
-		if from, to := max(start, l.Start), min(end, l.End); l.Skipped() && from < to {
-			count -= to - from
+		if l.Skipped() {
+			all.Append(offsets.Range{Start: l.Start, End: l.End})
 		}
 	}
-	return count
+	return offsets.Skipped(all)
 }
+
+// Span returns the number of offsets in [start, end) that no recovery has skipped.
+func (p *Partition) Span(start, end uint64) uint64 { return p.Skipped().Records(start, end) }
 
 // SkippedIn returns the number of offsets in [start, end) that Span leaves out.
 func (p *Partition) SkippedIn(start, end uint64) uint64 {

@@ -83,6 +83,11 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
 				SkippedOffsets: info.Skipped, StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
 		}
+		for i, state := range p.PartitionStates[:min(len(p.PartitionStates), len(st.Partitions))] {
+			for _, r := range st.Partitions[i].Skipped() {
+				state.SkippedRanges = append(state.SkippedRanges, &adminv1.OffsetRange{StartOffset: r.Start, EndOffset: r.End})
+			}
+		}
 		if st.Tiering != nil {
 			for i, size := range s.node.ArchivedBytes(st) {
 				p.PartitionStates[i].ArchivedBytes = size

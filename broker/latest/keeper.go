@@ -54,6 +54,8 @@ type Config struct {
 	// Missing returns an error if the log may lack records from an offset on, without being damaged there. Get returns it
 	// for keys that have no later record. It must not block. Default: the log lacks none.
 	Missing func(from storage.Offset) error
+	// Span returns how many records were stored in the offsets [start, end). Default: one at each.
+	Span func(start, end uint64) uint64
 	// Elsewhere returns those of the digests whose keys have a value in another partition (Keeper.Valued). Their
 	// tombstones stay, and after an error all do. It may block. Default: none has.
 	Elsewhere func(digests func() [][]byte) ([][]byte, error)
@@ -89,6 +91,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Damaged == nil {
 		c.Damaged = func(*storage.CorruptError) bool { return false }
+	}
+	if c.Span == nil {
+		c.Span = func(start, end uint64) uint64 { return end - start }
 	}
 	if c.Missing == nil {
 		c.Missing = func(storage.Offset) error { return nil }

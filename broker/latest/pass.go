@@ -194,7 +194,7 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 // count returns what is in a segment.
 func (k *Keeper) count(s storage.SettledSegment) (content, error) {
 	if !s.Compacted {
-		return content{records: uint64(s.End - s.Base)}, nil
+		return content{records: k.cfg.Span(uint64(s.Base), uint64(s.End))}, nil
 	}
 	k.mu.Lock()
 	n, ok := k.contents[s.ID]

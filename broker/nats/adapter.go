@@ -132,6 +132,8 @@ func (l logAdapter) ConsumerStore() external.ConsumerStore { return l }
 func (logAdapter) CatchUp(context.Context) error           { return nil }
 func (logAdapter) CommittedBefore(time.Time) uint64        { return 0 }
 func (logAdapter) InStore(uint64) bool                     { return false }
+func (logAdapter) Skipped() offsets.Skipped                { return nil }
+func (l logAdapter) Missed(start, end uint64) uint64       { return l.Skipped().Records(start, end) }
 func (logAdapter) HasGaps() bool                           { return true }
 func (logAdapter) Term() uint64                            { return 0 }
 func (logAdapter) Now() (time.Time, bool)                  { return time.Now(), false }

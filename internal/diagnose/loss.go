@@ -76,10 +76,10 @@ func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit fun
 	if int(p.Partition) < len(st.Groups) {
 		g = st.Groups[p.Partition]
 	}
-	after := float64(g.span(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
+	after := float64(g.Skipped.Records(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
 	consider(numberLimit, after, float64(st.Retention.GetMaxRecords()))
 	if int(p.Partition) < len(st.Groups) {
-		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.span(p.StartOffset, p.HighWatermark), 1)), float64(st.Retention.GetMaxBytes()))
+		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.Skipped.Records(p.StartOffset, p.HighWatermark), 1)), float64(st.Retention.GetMaxBytes()))
 	}
 }
 

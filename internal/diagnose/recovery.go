@@ -14,17 +14,6 @@ type Loss struct {
 	Partly     bool   // some of the records are good
 }
 
-// span returns the number of offsets in [start, end) that no recovery has skipped.
-func (g *Group) span(start, end uint64) uint64 {
-	count := end - min(start, end)
-	for _, l := range g.Skipped {
-		if from, to := max(start, l.Start), min(end, l.End); from < to {
-			count -= to - from
-		}
-	}
-	return count
-}
-
 // recoveryCauses explain the losses after which a partition has skipped offsets.
 var recoveryCauses = map[string]string{
 	"partition-recovery": "An operator has recovered the partition from one replica.",

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -157,9 +158,9 @@ type Group struct {
 	Bytes    uint64  // size of its records, also of those in the object store
 
 	Losses     []Loss
-	Skipped    []Loss // the offsets that recoveries have skipped, including dismissed losses
-	Recovering bool   // the other replicas are not back after a recovery
-	Survivor   uint64 // the node that has to end a recovery; 0 if none is under way
+	Skipped    offsets.Skipped // the offsets that recoveries have skipped, including dismissed losses
+	Recovering bool            // the other replicas are not back after a recovery
+	Survivor   uint64          // the node that has to end a recovery; 0 if none is under way
 }
 
 // Replica is one node's copy of a partition. Votes and End are zero if the node does not answer, or has not opened it.

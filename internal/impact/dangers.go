@@ -64,7 +64,7 @@ func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv
 			danger = true
 			b.WriteString("A NATS client has set this stream. NATS clients cannot use a stream with several partitions.\n")
 		}
-		hasRecords := slices.ContainsFunc(now.PartitionStates, func(p *adminv1.Partition) bool { return p.HighWatermark > p.StartOffset })
+		hasRecords := slices.ContainsFunc(now.PartitionStates, func(p *adminv1.Partition) bool { return recordsOf(p) > 0 })
 		if hasRecords && next.Partitions > now.Partitions {
 			danger = true
 			b.WriteString("A key can belong to another partition from now on. Its old and new records are then in two partitions,\n" +

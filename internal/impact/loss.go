@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -53,10 +54,11 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 	}
 	confirmed, _ := cl.Stream(ctx, st.Name) // the node that has described st may be behind; after an error, no partition is known
 	for i, described := range st.PartitionStates {
-		p := &adminv1.Partition{Number: described.Number, ArchivedBytes: described.ArchivedBytes}
+		p := &adminv1.Partition{Number: described.Number, ArchivedBytes: described.ArchivedBytes, SkippedRanges: described.SkippedRanges}
 		if confirmed.ID == st.Id && i < len(confirmed.Partitions) {
 			at := confirmed.Partitions[i]
 			p.Leader, p.StartOffset, p.HighWatermark, p.Bytes = at.Leader, at.LogStart, at.HighWatermark, at.Bytes
+			p.SkippedOffsets = at.Skipped
 		}
 		young := p.StartOffset
 		var err error
@@ -100,9 +102,7 @@ func firstSince(ctx context.Context, cl *client.Client, stream string, partition
 // age limit.
 func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (records, bytes uint64) {
 	held, total := recordsOf(p), p.Bytes+p.ArchivedBytes
-	if young > p.StartOffset {
-		records = min(young-p.StartOffset, held)
-	}
+	records = min(offsets.SkippedOf(p.SkippedRanges).Records(p.StartOffset, young), held)
 	if keep.MaxRecords > 0 && held > keep.MaxRecords {
 		records = max(records, held-keep.MaxRecords)
 	}

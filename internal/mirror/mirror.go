@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -57,9 +58,10 @@ type Mirror struct {
 
 // partition says how far the copy of a partition is.
 type partition struct {
-	at      uint64 // where it ends at the target
-	want    Range  // at the source
-	trimmed uint64 // see trim
+	at      uint64          // where it ends at the target
+	want    Range           // at the source
+	skipped offsets.Skipped // at the source
+	trimmed uint64          // see trim
 }
 
 // Progress says how far a mirror is.
@@ -79,7 +81,7 @@ func (m *Mirror) Progress() Progress {
 	p := m.progress
 	p.Behind = m.unstable
 	for _, part := range m.partitions {
-		p.Behind += part.want.End - min(max(part.at, part.want.Start), part.want.End)
+		p.Behind += part.skipped.Records(max(part.at, part.want.Start), part.want.End)
 	}
 	return p
 }
@@ -303,7 +305,7 @@ func (m *Mirror) look(ctx context.Context) error {
 			if i == len(m.partitions) {
 				m.partitions = append(m.partitions, partition{})
 			}
-			m.partitions[i].want = r
+			m.partitions[i].want, m.partitions[i].skipped = r, st.Skipped[i]
 		}
 	})
 	if digest(st) != m.target.Mirror.Settings {

@@ -104,7 +104,7 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	ends, _, unknown := m.Target.ranges(ctx, m.target)
 	unknown = atTarget(unknown)
 	origin, paths := m.origin(), []string{"restoring"}
-	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source.Ranges, ends) == 0 {
+	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source, ends) == 0 {
 		p.Sealed, paths = true, append(paths, "sealed")
 	}
 	if err := m.change(ctx, &adminv1.Stream{Sealed: p.Sealed}, paths...); err != nil {
@@ -122,19 +122,19 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	case unknown != nil:
 		p.Unknown = unknown
 	default:
-		p.Missing = missing(st.Ranges, ends) + st.Unstable
+		p.Missing = missing(st, ends) + st.Unstable
 	}
 	return p, nil
 }
 
-// missing counts the offsets of source beyond the ends of target.
-func missing(source, target []Range) (n uint64) {
-	for i, r := range source {
+// missing counts the records of source beyond the ends of target.
+func missing(source *Stream, target []Range) (n uint64) {
+	for i, r := range source.Ranges {
 		at := uint64(0)
 		if i < len(target) {
 			at = target[i].End
 		}
-		n += r.End - min(at, r.End)
+		n += source.Skipped[i].Records(at, r.End)
 	}
 	return n
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -40,6 +41,7 @@ type Stream struct {
 	Origin  string // changes if the stream is made anew
 	Session string // changes if the source may have lost its newest records, as after a restart
 	Ranges  []Range
+	Skipped map[int]offsets.Skipped // by partition; only a Tidewire cluster tells
 	// Consumed says that the source removes the records that consumers have finished. The target then begins where the source does.
 	Consumed bool
 	// Settings are those for the target.

@@ -13,6 +13,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -56,7 +57,11 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 		}
 	}
 	origin := fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli())
-	return &Stream{Origin: origin, Session: fmt.Sprint(epochs), Ranges: ranges, Settings: settings}, nil
+	skipped := make(map[int]offsets.Skipped)
+	for _, p := range st.PartitionStates {
+		skipped[int(p.Number)] = offsets.SkippedOf(p.SkippedRanges)
+	}
+	return &Stream{Origin: origin, Session: fmt.Sprint(epochs), Ranges: ranges, Skipped: skipped, Settings: settings}, nil
 }
 
 // register tells a Tidewire source where its records are copied to. After a failure, the next round tries again.

@@ -89,6 +89,17 @@ func (s Set) Count() (n uint64) {
 	return n
 }
 
+// All yields the offsets in ascending order.
+func (s Set) All(yield func(uint64) bool) {
+	for _, r := range s {
+		for o := r.Start; o < r.End; o++ {
+			if !yield(o) {
+				return
+			}
+		}
+	}
+}
+
 // MarshalText implements encoding.TextMarshaler.
 func (s Set) MarshalText() ([]byte, error) {
 	var b []byte

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -151,14 +152,18 @@ func (c *Consumer) Pieces() (all [][]byte) {
 	return all
 }
 
-// Unacked returns how many offsets are not acked, up to the last one that was acked or delivered.
-func (c *Consumer) Unacked() uint64 {
+// Unacked returns how many offsets are not acked, up to the last one that was acked or delivered. It leaves out
+// those that recoveries have skipped.
+func (c *Consumer) Unacked(skipped ...offsets.Range) (count uint64) {
 	now := c.state().Consumer(c.Name)
 	end := now.End()
 	for _, f := range c.Failures {
 		end = max(end, f.Offset+f.Count)
 	}
-	return end - now.Floor - now.Done()
+	for _, r := range now.Left(now.Floor, end) {
+		count += offsets.Skipped(skipped).Records(r.Start, r.End)
+	}
+	return count
 }
 
 // Truncate forgets the progress from an offset on, because new records will get these offsets. It does not change Mark.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -30,15 +31,14 @@ func (a *Partition) Stored(name string) (s external.Stored, ok bool) {
 	if c == nil {
 		return s, false
 	}
-	return storedOf(c), true
+	return a.storedOf(c), true
 }
 
-func storedOf(c *consumers.Consumer) external.Stored {
+func (a *Partition) storedOf(c *consumers.Consumer) external.Stored {
 	s := external.Stored{ID: c.ID, From: c.Floor, To: c.End(), Untold: c.Untold}
+	skipped := a.part.Skipped()
 	for _, r := range c.Left(c.Floor, s.To) {
-		for offset := r.Start; offset < r.End; offset++ {
-			s.Open = append(s.Open, offset)
-		}
+		s.Open = slices.AppendSeq(s.Open, skipped.Used(r.Start, r.End).All)
 	}
 	return s
 }
@@ -67,7 +67,8 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	if c == nil {
 		return k, false
 	}
-	return external.Kept{Stored: storedOf(c), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c), Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
+	return external.Kept{Stored: a.storedOf(c), Left: c.Left(c.Floor, c.End()), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c),
+		Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
 }
 
 // Notes returns the Note of each consumer of the door, by the consumer's name. It is empty if the catalog has the settings.

@@ -88,7 +88,7 @@ const farBack = 100
 
 // countRewind tells the findings if the offset of a consumer moves far back.
 func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
-	if to < c.Floor && c.Floor-to >= farBack {
+	if a.part.Span(to, c.Floor) >= farBack {
 		a.consumers.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name}})
 	}
 }

@@ -28,13 +28,13 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 }
 
-// sum is consumers.Sum. Offsets that a recovery has skipped count as one record in all, so that a member is still told.
+// sum is consumers.Sum for deleted ranges, without the offsets that a recovery has skipped.
 func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count uint64) {
-	all, offsets := consumers.Sum(ranges)
+	all, _ = consumers.Sum(ranges)
 	for _, r := range ranges {
-		count += a.part.Span(r.Start, r.End)
+		count += a.part.Missed(r.Start, r.End)
 	}
-	return all, max(count, min(offsets, 1))
+	return all, count
 }
 
 // passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the consumer. No member has to be told.
@@ -59,12 +59,15 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 	defer a.mu.Unlock()
 	g := m.group
 	lost, count := a.sum(g.consumer.Left(max(r.Start, g.position), r.End))
-	if m.gone || count == 0 {
+	if m.gone || lost.Empty() {
 		return nil
 	}
 	a.commands.Done(g.consumer.ID, lost)
 	a.noteLostLocked(g.consumer, lost, count)
 	defer a.flushLocked()
+	if count == 0 {
+		return nil
+	}
 	return g.noticeLocked(m, lost)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -113,7 +114,7 @@ func (a *Partition) restore(data []byte) error {
 	}
 	defer a.Claim(c.Name)()
 	has, _ := a.copyOf(c.Name)
-	if err = fitsRestored(has, c); err == nil && has == nil {
+	if err = fitsRestored(has, c, a.part.Skipped()); err == nil && has == nil {
 		err = a.Command(c.Create)
 	}
 	if err != nil {
@@ -127,7 +128,7 @@ func (a *Partition) restore(data []byte) error {
 const mostUnacked = 1 << 26
 
 // fitsRestored returns an error if the progress of c cannot be added to has, which is nil for a new consumer.
-func fitsRestored(has, c *saved.Consumer) error {
+func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
 		if has.Config.Kind != c.Config.Kind || differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
@@ -135,7 +136,7 @@ func fitsRestored(has, c *saved.Consumer) error {
 		}
 		sum.Done = append(has.Done, c.Done...)
 	}
-	if unacked := sum.Unacked(); unacked > mostUnacked {
+	if unacked := sum.Unacked(skipped...); unacked > mostUnacked {
 		return &wire.Error{Code: wire.CodeLimit, Value: mostUnacked, Message: fmt.Sprintf(
 			"consumer %q has %d unacked offsets between its acks, limit %d", c.Name, unacked, mostUnacked)}
 	}

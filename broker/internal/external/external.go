@@ -38,6 +38,7 @@ type Stored struct {
 // Kept is Stored, with what the door has stored beside it.
 type Kept struct {
 	Stored
+	Left       []consumers.Range // Open, with the offsets that a recovery has skipped
 	Kind       wire.ConsumerKind
 	Scope      *scope.Consumer // nil if the log does not tell
 	Note, Mark string

@@ -120,8 +120,7 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 		h := s.Held[p.Count.Label]
 		h.Bytes += b.Bytes
-		high, start := p.Raft.HighWatermark(), p.Raft.LogStart()
-		h.Records += uint64(max(high, start) - start)
+		h.Records += p.Span(uint64(p.Raft.LogStart()), p.High())
 		s.Held[p.Count.Label] = h
 	}
 	for _, st := range mg.Catalog.State().Streams {

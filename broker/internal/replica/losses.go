@@ -4,15 +4,20 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
+
+// Skipped returns the offsets that recoveries have skipped.
+func (p *Partition) Skipped() offsets.Skipped { return p.placed().Skipped() }
 
 // Span returns the number of offsets in [start, end) that no recovery has skipped.
 func (p *Partition) Span(start, end uint64) uint64 { return p.placed().Span(start, end) }
@@ -20,20 +25,39 @@ func (p *Partition) Span(start, end uint64) uint64 { return p.placed().Span(star
 // SkippedIn returns the number of offsets in [start, end) that Span leaves out.
 func (p *Partition) SkippedIn(start, end uint64) uint64 { return p.placed().SkippedIn(start, end) }
 
+// Missed returns how many records a reader misses if [start, end) is deleted first. Skipped offsets alone count as one
+// until their loss is dismissed, so that the reader is still told.
+func (p *Partition) Missed(start, end uint64) uint64 {
+	open := func(l cluster.Loss) bool { return !l.Dismissed && max(start, l.Start) < min(end, l.End) }
+	if count := p.Span(start, end); count > 0 || !slices.ContainsFunc(p.placed().Losses, open) {
+		return count
+	}
+	return 1
+}
+
 // placed returns the partition as the catalog has it, or had it if the stream is deleted.
 func (p *Partition) placed() *cluster.Partition {
 	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
 }
 
 // OffsetsOfNewest returns how many offsets the newest count records take, with those that recoveries have skipped.
-func (p *Partition) OffsetsOfNewest(count uint64) uint64 {
-	end := p.High()
-	for _, l := range slices.Backward(p.placed().Losses) {
-		if l.Skipped() && end-min(l.End, end) < count {
-			count = max(count, count+l.End-l.Start) // no overflow
+func (p *Partition) OffsetsOfNewest(count uint64) uint64 { return p.Skipped().Width(p.High(), count) }
+
+// pastGap returns the offset after the skipped ones at the reader's position, if it may pass them; otherwise the
+// position. The log has an empty entry for each 2^32 of them, which a small read would pass one at a time.
+func (r *Reader) pastGap() uint64 {
+	p, at := r.part, r.next
+	for _, l := range p.placed().Losses {
+		if !l.Skipped() || at < l.Start || at >= l.End || at < p.Start() {
+			continue
+		}
+		// A mirror notes a gap before it stores it. If it is promoted in between, new records get those offsets.
+		stored := l.End <= p.High() && l.End-l.Start > math.MaxUint32
+		if stored && (l.Dismissed || r.survey) {
+			at = l.End
 		}
 	}
-	return count
+	return at
 }
 
 // beforeLoss limits a read of [from, limit) to the offsets before the next ones that a recovery has skipped. If from is

@@ -344,7 +344,7 @@ const latestMemory = 32 << 20
 // newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
 	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
-		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince,
+		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add,
 		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {

@@ -66,7 +66,7 @@ func (r *Reader) Close() { r.log.Close() }
 func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	from := r.next
 	limit, lost := r.part.beforeLoss(from, limit)
-	if lost != nil || !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
+	if lost != nil || r.pastGap() > from || !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
 		return c, false
 	}
 	r.log.Seek(storage.Offset(from))
@@ -83,6 +83,18 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 //
 // Errors: *ReadError; others if the partition is closed or the disk fails.
 func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
+	past := min(r.pastGap(), limit)
+	if past <= r.next {
+		return r.nextChunk(limit, maxBytes)
+	}
+	if r.next = past; past == limit {
+		return Chunk{}, nil
+	}
+	chunk, _ := r.nextChunk(limit, maxBytes) // the next call meets an error again, at its own position
+	return chunk, nil
+}
+
+func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	from, v := r.next, view{}
 	if !r.survey {
 		var lost error

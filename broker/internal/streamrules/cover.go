@@ -29,7 +29,9 @@ func (s *Stream) missing(from uint64) (r offsets.Range, bytes float64, ok bool) 
 	}
 	from = max(from, start)
 	r = offsets.Range{Start: min(from, end), End: end}
-	return r, float64(size) * float64(end-r.Start) / float64(max(end-start, 1)), from < s.from.Load()
+	skipped := s.log.Skipped()
+	share := float64(skipped.Records(r.Start, end)) / float64(max(skipped.Records(start, end), 1))
+	return r, share * float64(size), from < s.from.Load()
 }
 
 // Near reports whether Cover has little or nothing to read.
@@ -132,7 +134,7 @@ func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 			if enough && f != nil { // under the same lock, because the record can go at any time
 				f(x)
 			}
-			from = x.Next - min(x.Next, back)
+			from = x.Skipped.Back(x.Next, back)
 		})
 		if err != nil || enough {
 			return err
@@ -151,13 +153,14 @@ func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	start, _, _ := s.log.Bounds()
-	lag := r.End - r.Start
+	skipped := s.log.Skipped()
+	lag := skipped.Records(r.Start, r.End)
 	for _, b := range s.builds {
-		if from := b.from.Load(); from <= r.Start && r.Start-min(max(from, start), r.Start) <= lag {
+		if from := b.from.Load(); from <= r.Start && skipped.Records(max(from, start), r.Start) <= lag {
 			return b, nil
 		}
 	}
-	b := open(s.log, s.budget, r.Start-min(r.Start, lag/4))
+	b := open(s.log, s.budget, skipped.Back(r.Start, lag/4))
 	s.builds = append(s.builds, b)
 	return b, nil
 }

@@ -37,6 +37,7 @@ func (*memoryLog) Term() uint64                            { return 1 }
 func (*memoryLog) Gone() bool                              { return false }
 func (*memoryLog) Leads() bool                             { return true }
 func (*memoryLog) Removes() bool                           { return true }
+func (l *memoryLog) Skipped() offsets.Skipped              { return nil }
 func (l *memoryLog) HasGaps() bool                         { return l.gaps }
 func (*memoryLog) InStore(uint64) bool                     { return false }
 func (*memoryLog) Erasures() uint64                        { return 0 }

@@ -44,6 +44,10 @@ type Store interface {
 	InStore(offset uint64) bool
 	// HasGaps reports whether single records were removed, erased or left out by a mirror or a restore, or can expire.
 	HasGaps() bool
+	// Skipped returns the offsets that recoveries have skipped.
+	Skipped() offsets.Skipped
+	// Missed returns how many records a reader misses if [start, end) is deleted first.
+	Missed(start, end uint64) uint64
 	// Now returns the time of the node, and whether anything may be deleted by that clock.
 	Now() (now time.Time, trusted bool)
 	// StoredAt and AgedBelow are those of raft.Partition. They say how old records are.

@@ -28,7 +28,8 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 	way.mu.Lock()
 	defer way.mu.Unlock()
 	start, end, _ := s.log.Bounds()
-	if r.DiscardPer || r.limits.MaxBytes > 0 || r.exceeds(end-start+way.messages+1, 0) { // the stream holds no more records than the log
+	most := s.log.Skipped().Records(start, end) // the stream holds no more records than the log
+	if r.DiscardPer || r.limits.MaxBytes > 0 || r.exceeds(most+way.messages+1, 0) {
 		var full error
 		if err := s.Look(func(x *subjectindex.Index) { full = way.refusal(r, x, subject, uint64(size), rollsUp) }); err != nil {
 			return nil, err

@@ -236,6 +236,9 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	x := s.Index
+	if x.Skipped = s.log.Skipped(); x.Skipped != nil {
+		x.Missed = s.log.Missed
+	}
 	x.NoteDropped(r.set && !s.keyed)
 	for _, gone := range removed {
 		x.Stored(gone)

@@ -130,9 +130,9 @@ func (x *Index) before(offset uint64, id uint32) uint64 {
 	return offset
 }
 
-// Gaps returns the offsets between the oldest record and Next that have no record.
+// Gaps returns the offsets between the oldest record and Next whose records were removed.
 func (x *Index) Gaps(yield func(uint64) bool) {
-	for at := x.Oldest(); at < x.Next; at++ {
+	for at := range x.Skipped.Used(x.Oldest(), x.Next).All {
 		if x.At(at) == 0 && !yield(at) {
 			return
 		}

@@ -2,6 +2,8 @@ package subjectindex
 
 import (
 	"slices"
+
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
 // Index knows the subject of every record that a stream holds. It needs about 4 bytes for a record, or none if thousands in a row have the same
@@ -26,6 +28,8 @@ type Index struct {
 	lost    []Loss // damaged records whose subjects nobody knows; ascending
 	noting  bool   // see NoteDropped
 
+	Skipped offsets.Skipped                // the caller keeps it current
+	Missed  func(start, end uint64) uint64 // counts the records of a deleted range that the index has not read
 	Cursors map[*Cursor]struct{}
 }
 
@@ -43,7 +47,8 @@ const SubjectBytes = 200
 
 // New returns an index that begins at an offset, and keeps per records of each subject; 0: all.
 func New(first uint64, per int) *Index {
-	return &Index{First: first, Next: first, per: per, Names: make([]Subject, 1), ByName: make(map[string]uint32), Cursors: make(map[*Cursor]struct{})}
+	return &Index{First: first, Next: first, per: per, Names: make([]Subject, 1), ByName: make(map[string]uint32), Cursors: make(map[*Cursor]struct{}),
+		Missed: offsets.Skipped(nil).Records}
 }
 
 // Add adds the record at an offset, which is not below Next. Offsets that are left out have no record. The result is valid until the next change.

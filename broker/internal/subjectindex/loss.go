@@ -16,12 +16,24 @@ func (l *Loss) Add(more Loss) {
 	}
 }
 
+// lossOf returns the loss of all records of [start, end). Skipped offsets alone count as one, so that a client is told.
+func (x *Index) lossOf(start, end uint64) Loss {
+	return Loss{start, end, max(x.Skipped.Records(start, end), 1)}
+}
+
+// missedIn returns the loss of a cursor that had not come to the deleted offsets [start, end).
+func (x *Index) missedIn(start, end uint64) Loss {
+	if count := x.Missed(start, end); count > 0 {
+		return Loss{start, end, count}
+	}
+	return Loss{}
+}
+
 // NoteDeleted notes that the log begins at start, and that clients see the records from first on. Call it before the index learns of newer records.
 func (x *Index) NoteDeleted(start, first uint64) {
 	if unread := max(x.Next, x.Deleted); unread < start { // nobody knows the subjects of these
 		for c := range x.Cursors {
-			from := max(c.Next, unread)
-			c.Missed.Add(Loss{from, start, start - from})
+			c.Missed.Add(x.missedIn(max(c.Next, unread), start))
 		}
 	}
 	if to := min(max(start, first), x.From); x.Deleted < to {
@@ -36,7 +48,7 @@ func (x *Index) NoteDeleted(start, first uint64) {
 // PassLost does what Pass does, for records that are damaged on all replicas.
 func (x *Index) PassLost(to uint64) {
 	if x.Next < to {
-		x.lost = append(x.lost, Loss{x.Next, to, to - x.Next})
+		x.lost = append(x.lost, x.lossOf(x.Next, to))
 		x.Pass(to)
 	}
 }
@@ -49,8 +61,7 @@ func (x *Index) ForgetLost(from, to uint64) {
 // LostIn returns the records of [from, to) that PassLost has passed, unless they are deleted by now.
 func (x *Index) LostIn(from, to uint64) (lost Loss) {
 	for _, l := range x.lost {
-		start, end := max(l.Start, from, x.Deleted), min(l.End, to)
-		lost.Add(Loss{start, end, end - start})
+		lost.Add(x.lossOf(max(l.Start, from, x.Deleted), min(l.End, to)))
 	}
 	return lost
 }
@@ -62,7 +73,7 @@ func (x *Index) MissedSince(open []uint64, to uint64) (missed Loss) {
 			missed.Add(Loss{offset, offset + 1, 1})
 		}
 	}
-	missed.Add(Loss{to, x.Deleted, x.Deleted - to})
+	missed.Add(x.missedIn(to, x.Deleted))
 	return missed
 }
 

@@ -122,6 +122,10 @@ func (l Log) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs()
 
 func (l Log) InStore(offset uint64) bool { return l.p.InStore(offset) }
 
+func (l Log) Skipped() offsets.Skipped { return l.p.Skipped() }
+
+func (l Log) Missed(start, end uint64) uint64 { return l.p.Missed(start, end) }
+
 func (l Log) HasGaps() bool {
 	st := l.p.Stream()
 	copied := st.Restoring || st.Notes[streamrules.GapsNote] != "" || st.Notes[streamrules.LineageNote] != ""

@@ -517,8 +517,10 @@ type Partition struct {
 	ArchivedBytes uint64 `protobuf:"varint,8,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`
 	// How many offsets from start_offset on recoveries have skipped.
 	SkippedOffsets uint64 `protobuf:"varint,9,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Where recoveries have skipped offsets, in ascending order. Older nodes do not tell.
+	SkippedRanges []*OffsetRange `protobuf:"bytes,10,rep,name=skipped_ranges,json=skippedRanges,proto3" json:"skipped_ranges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Partition) Reset() {
@@ -614,6 +616,68 @@ func (x *Partition) GetSkippedOffsets() uint64 {
 	return 0
 }
 
+func (x *Partition) GetSkippedRanges() []*OffsetRange {
+	if x != nil {
+		return x.SkippedRanges
+	}
+	return nil
+}
+
+// OffsetRange is consecutive offsets of a partition.
+type OffsetRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first offset.
+	StartOffset uint64 `protobuf:"varint,1,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
+	// The offset after the last one.
+	EndOffset     uint64 `protobuf:"varint,2,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OffsetRange) Reset() {
+	*x = OffsetRange{}
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OffsetRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OffsetRange) ProtoMessage() {}
+
+func (x *OffsetRange) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
+func (*OffsetRange) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *OffsetRange) GetStartOffset() uint64 {
+	if x != nil {
+		return x.StartOffset
+	}
+	return 0
+}
+
+func (x *OffsetRange) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
 // Replica describes one node's copy of a partition.
 type Replica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -634,7 +698,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +710,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +723,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Replica) GetNode() uint64 {
@@ -714,7 +778,7 @@ type CreateStreamRequest struct {
 
 func (x *CreateStreamRequest) Reset() {
 	*x = CreateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +790,7 @@ func (x *CreateStreamRequest) String() string {
 func (*CreateStreamRequest) ProtoMessage() {}
 
 func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +803,7 @@ func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamRequest.ProtoReflect.Descriptor instead.
 func (*CreateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateStreamRequest) GetStream() *Stream {
@@ -780,7 +844,7 @@ type CreateStreamResponse struct {
 
 func (x *CreateStreamResponse) Reset() {
 	*x = CreateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +856,7 @@ func (x *CreateStreamResponse) String() string {
 func (*CreateStreamResponse) ProtoMessage() {}
 
 func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +869,7 @@ func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamResponse.ProtoReflect.Descriptor instead.
 func (*CreateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateStreamResponse) GetStream() *Stream {
@@ -827,7 +891,7 @@ type GetStreamRequest struct {
 
 func (x *GetStreamRequest) Reset() {
 	*x = GetStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -839,7 +903,7 @@ func (x *GetStreamRequest) String() string {
 func (*GetStreamRequest) ProtoMessage() {}
 
 func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,7 +916,7 @@ func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamRequest.ProtoReflect.Descriptor instead.
 func (*GetStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetStreamRequest) GetName() string {
@@ -879,7 +943,7 @@ type GetStreamResponse struct {
 
 func (x *GetStreamResponse) Reset() {
 	*x = GetStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +955,7 @@ func (x *GetStreamResponse) String() string {
 func (*GetStreamResponse) ProtoMessage() {}
 
 func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +968,7 @@ func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamResponse.ProtoReflect.Descriptor instead.
 func (*GetStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetStreamResponse) GetStream() *Stream {
@@ -936,7 +1000,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1012,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1025,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListStreamsRequest) GetPageSize() int32 {
@@ -1020,7 +1084,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1096,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1109,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*Stream {
@@ -1090,7 +1154,7 @@ type UpdateStreamRequest struct {
 
 func (x *UpdateStreamRequest) Reset() {
 	*x = UpdateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1166,7 @@ func (x *UpdateStreamRequest) String() string {
 func (*UpdateStreamRequest) ProtoMessage() {}
 
 func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1179,7 @@ func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamRequest.ProtoReflect.Descriptor instead.
 func (*UpdateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateStreamRequest) GetStream() *Stream {
@@ -1165,7 +1229,7 @@ type UpdateStreamResponse struct {
 
 func (x *UpdateStreamResponse) Reset() {
 	*x = UpdateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1241,7 @@ func (x *UpdateStreamResponse) String() string {
 func (*UpdateStreamResponse) ProtoMessage() {}
 
 func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1254,7 @@ func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamResponse.ProtoReflect.Descriptor instead.
 func (*UpdateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpdateStreamResponse) GetStream() *Stream {
@@ -1223,7 +1287,7 @@ type DeleteStreamRequest struct {
 
 func (x *DeleteStreamRequest) Reset() {
 	*x = DeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1299,7 @@ func (x *DeleteStreamRequest) String() string {
 func (*DeleteStreamRequest) ProtoMessage() {}
 
 func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1312,7 @@ func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteStreamRequest) GetName() string {
@@ -1289,7 +1353,7 @@ type DeleteStreamResponse struct {
 
 func (x *DeleteStreamResponse) Reset() {
 	*x = DeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1301,7 +1365,7 @@ func (x *DeleteStreamResponse) String() string {
 func (*DeleteStreamResponse) ProtoMessage() {}
 
 func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1314,7 +1378,7 @@ func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteStreamResponse) GetStream() *Stream {
@@ -1342,7 +1406,7 @@ type UndeleteStreamRequest struct {
 
 func (x *UndeleteStreamRequest) Reset() {
 	*x = UndeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1418,7 @@ func (x *UndeleteStreamRequest) String() string {
 func (*UndeleteStreamRequest) ProtoMessage() {}
 
 func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1431,7 @@ func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UndeleteStreamRequest) GetName() string {
@@ -1415,7 +1479,7 @@ type UndeleteStreamResponse struct {
 
 func (x *UndeleteStreamResponse) Reset() {
 	*x = UndeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1427,7 +1491,7 @@ func (x *UndeleteStreamResponse) String() string {
 func (*UndeleteStreamResponse) ProtoMessage() {}
 
 func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1440,7 +1504,7 @@ func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndeleteStreamResponse) GetStream() *Stream {
@@ -1470,7 +1534,7 @@ type PurgeStreamRequest struct {
 
 func (x *PurgeStreamRequest) Reset() {
 	*x = PurgeStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1546,7 @@ func (x *PurgeStreamRequest) String() string {
 func (*PurgeStreamRequest) ProtoMessage() {}
 
 func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1559,7 @@ func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamRequest.ProtoReflect.Descriptor instead.
 func (*PurgeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PurgeStreamRequest) GetName() string {
@@ -1550,7 +1614,7 @@ type PurgeStreamResponse struct {
 
 func (x *PurgeStreamResponse) Reset() {
 	*x = PurgeStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1626,7 @@ func (x *PurgeStreamResponse) String() string {
 func (*PurgeStreamResponse) ProtoMessage() {}
 
 func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1639,7 @@ func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamResponse.ProtoReflect.Descriptor instead.
 func (*PurgeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PurgeStreamResponse) GetStream() *Stream {
@@ -1615,7 +1679,7 @@ type EraseRecordsRequest struct {
 
 func (x *EraseRecordsRequest) Reset() {
 	*x = EraseRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1691,7 @@ func (x *EraseRecordsRequest) String() string {
 func (*EraseRecordsRequest) ProtoMessage() {}
 
 func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1704,7 @@ func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsRequest.ProtoReflect.Descriptor instead.
 func (*EraseRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EraseRecordsRequest) GetName() string {
@@ -1756,7 +1820,7 @@ type EraseRecordsResponse struct {
 
 func (x *EraseRecordsResponse) Reset() {
 	*x = EraseRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1832,7 @@ func (x *EraseRecordsResponse) String() string {
 func (*EraseRecordsResponse) ProtoMessage() {}
 
 func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1845,7 @@ func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsResponse.ProtoReflect.Descriptor instead.
 func (*EraseRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *EraseRecordsResponse) GetErasures() []*Erasure {
@@ -1823,7 +1887,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +1899,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +1912,7 @@ func (x *Erasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erasure.ProtoReflect.Descriptor instead.
 func (*Erasure) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Erasure) GetId() string {
@@ -1924,7 +1988,7 @@ type ErasingReplica struct {
 
 func (x *ErasingReplica) Reset() {
 	*x = ErasingReplica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2000,7 @@ func (x *ErasingReplica) String() string {
 func (*ErasingReplica) ProtoMessage() {}
 
 func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2013,7 @@ func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasingReplica.ProtoReflect.Descriptor instead.
 func (*ErasingReplica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ErasingReplica) GetNode() uint64 {
@@ -1992,7 +2056,7 @@ type ListErasuresRequest struct {
 
 func (x *ListErasuresRequest) Reset() {
 	*x = ListErasuresRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2004,7 +2068,7 @@ func (x *ListErasuresRequest) String() string {
 func (*ListErasuresRequest) ProtoMessage() {}
 
 func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2017,7 +2081,7 @@ func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresRequest.ProtoReflect.Descriptor instead.
 func (*ListErasuresRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListErasuresRequest) GetName() string {
@@ -2049,7 +2113,7 @@ type ListErasuresResponse struct {
 
 func (x *ListErasuresResponse) Reset() {
 	*x = ListErasuresResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2125,7 @@ func (x *ListErasuresResponse) String() string {
 func (*ListErasuresResponse) ProtoMessage() {}
 
 func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2138,7 @@ func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresResponse.ProtoReflect.Descriptor instead.
 func (*ListErasuresResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListErasuresResponse) GetErasures() []*Erasure {
@@ -2124,7 +2188,7 @@ type RestoreRecordsRequest struct {
 
 func (x *RestoreRecordsRequest) Reset() {
 	*x = RestoreRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2200,7 @@ func (x *RestoreRecordsRequest) String() string {
 func (*RestoreRecordsRequest) ProtoMessage() {}
 
 func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2213,7 @@ func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RestoreRecordsRequest) GetId() uint64 {
@@ -2211,7 +2275,7 @@ type RestoreRecordsResponse struct {
 
 func (x *RestoreRecordsResponse) Reset() {
 	*x = RestoreRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[27]
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2287,7 @@ func (x *RestoreRecordsResponse) String() string {
 func (*RestoreRecordsResponse) ProtoMessage() {}
 
 func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[27]
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2300,7 @@ func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{27}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
@@ -2297,7 +2361,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x1f\n" +
 	"\vmax_records\x18\x03 \x01(\x04R\n" +
-	"maxRecords\"\xb9\x02\n" +
+	"maxRecords\"\x80\x03\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x14\n" +
@@ -2307,7 +2371,13 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x126\n" +
 	"\breplicas\x18\a \x03(\v2\x1a.tidewire.admin.v1.ReplicaR\breplicas\x12%\n" +
 	"\x0earchived_bytes\x18\b \x01(\x04R\rarchivedBytes\x12'\n" +
-	"\x0fskipped_offsets\x18\t \x01(\x04R\x0eskippedOffsets\"\x80\x01\n" +
+	"\x0fskipped_offsets\x18\t \x01(\x04R\x0eskippedOffsets\x12E\n" +
+	"\x0eskipped_ranges\x18\n" +
+	" \x03(\v2\x1e.tidewire.admin.v1.OffsetRangeR\rskippedRanges\"O\n" +
+	"\vOffsetRange\x12!\n" +
+	"\fstart_offset\x18\x01 \x01(\x04R\vstartOffset\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x02 \x01(\x04R\tendOffset\"\x80\x01\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1c\n" +
@@ -2455,96 +2525,98 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
 	(*Mirror)(nil),                 // 1: tidewire.admin.v1.Mirror
 	(*Tiering)(nil),                // 2: tidewire.admin.v1.Tiering
 	(*Retention)(nil),              // 3: tidewire.admin.v1.Retention
 	(*Partition)(nil),              // 4: tidewire.admin.v1.Partition
-	(*Replica)(nil),                // 5: tidewire.admin.v1.Replica
-	(*CreateStreamRequest)(nil),    // 6: tidewire.admin.v1.CreateStreamRequest
-	(*CreateStreamResponse)(nil),   // 7: tidewire.admin.v1.CreateStreamResponse
-	(*GetStreamRequest)(nil),       // 8: tidewire.admin.v1.GetStreamRequest
-	(*GetStreamResponse)(nil),      // 9: tidewire.admin.v1.GetStreamResponse
-	(*ListStreamsRequest)(nil),     // 10: tidewire.admin.v1.ListStreamsRequest
-	(*ListStreamsResponse)(nil),    // 11: tidewire.admin.v1.ListStreamsResponse
-	(*UpdateStreamRequest)(nil),    // 12: tidewire.admin.v1.UpdateStreamRequest
-	(*UpdateStreamResponse)(nil),   // 13: tidewire.admin.v1.UpdateStreamResponse
-	(*DeleteStreamRequest)(nil),    // 14: tidewire.admin.v1.DeleteStreamRequest
-	(*DeleteStreamResponse)(nil),   // 15: tidewire.admin.v1.DeleteStreamResponse
-	(*UndeleteStreamRequest)(nil),  // 16: tidewire.admin.v1.UndeleteStreamRequest
-	(*UndeleteStreamResponse)(nil), // 17: tidewire.admin.v1.UndeleteStreamResponse
-	(*PurgeStreamRequest)(nil),     // 18: tidewire.admin.v1.PurgeStreamRequest
-	(*PurgeStreamResponse)(nil),    // 19: tidewire.admin.v1.PurgeStreamResponse
-	(*EraseRecordsRequest)(nil),    // 20: tidewire.admin.v1.EraseRecordsRequest
-	(*EraseRecordsResponse)(nil),   // 21: tidewire.admin.v1.EraseRecordsResponse
-	(*Erasure)(nil),                // 22: tidewire.admin.v1.Erasure
-	(*ErasingReplica)(nil),         // 23: tidewire.admin.v1.ErasingReplica
-	(*ListErasuresRequest)(nil),    // 24: tidewire.admin.v1.ListErasuresRequest
-	(*ListErasuresResponse)(nil),   // 25: tidewire.admin.v1.ListErasuresResponse
-	(*RestoreRecordsRequest)(nil),  // 26: tidewire.admin.v1.RestoreRecordsRequest
-	(*RestoreRecordsResponse)(nil), // 27: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 28: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 29: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 30: google.protobuf.FieldMask
-	(*Work)(nil),                   // 31: tidewire.admin.v1.Work
-	(*ListCopiesResponse)(nil),     // 32: tidewire.admin.v1.ListCopiesResponse
+	(*OffsetRange)(nil),            // 5: tidewire.admin.v1.OffsetRange
+	(*Replica)(nil),                // 6: tidewire.admin.v1.Replica
+	(*CreateStreamRequest)(nil),    // 7: tidewire.admin.v1.CreateStreamRequest
+	(*CreateStreamResponse)(nil),   // 8: tidewire.admin.v1.CreateStreamResponse
+	(*GetStreamRequest)(nil),       // 9: tidewire.admin.v1.GetStreamRequest
+	(*GetStreamResponse)(nil),      // 10: tidewire.admin.v1.GetStreamResponse
+	(*ListStreamsRequest)(nil),     // 11: tidewire.admin.v1.ListStreamsRequest
+	(*ListStreamsResponse)(nil),    // 12: tidewire.admin.v1.ListStreamsResponse
+	(*UpdateStreamRequest)(nil),    // 13: tidewire.admin.v1.UpdateStreamRequest
+	(*UpdateStreamResponse)(nil),   // 14: tidewire.admin.v1.UpdateStreamResponse
+	(*DeleteStreamRequest)(nil),    // 15: tidewire.admin.v1.DeleteStreamRequest
+	(*DeleteStreamResponse)(nil),   // 16: tidewire.admin.v1.DeleteStreamResponse
+	(*UndeleteStreamRequest)(nil),  // 17: tidewire.admin.v1.UndeleteStreamRequest
+	(*UndeleteStreamResponse)(nil), // 18: tidewire.admin.v1.UndeleteStreamResponse
+	(*PurgeStreamRequest)(nil),     // 19: tidewire.admin.v1.PurgeStreamRequest
+	(*PurgeStreamResponse)(nil),    // 20: tidewire.admin.v1.PurgeStreamResponse
+	(*EraseRecordsRequest)(nil),    // 21: tidewire.admin.v1.EraseRecordsRequest
+	(*EraseRecordsResponse)(nil),   // 22: tidewire.admin.v1.EraseRecordsResponse
+	(*Erasure)(nil),                // 23: tidewire.admin.v1.Erasure
+	(*ErasingReplica)(nil),         // 24: tidewire.admin.v1.ErasingReplica
+	(*ListErasuresRequest)(nil),    // 25: tidewire.admin.v1.ListErasuresRequest
+	(*ListErasuresResponse)(nil),   // 26: tidewire.admin.v1.ListErasuresResponse
+	(*RestoreRecordsRequest)(nil),  // 27: tidewire.admin.v1.RestoreRecordsRequest
+	(*RestoreRecordsResponse)(nil), // 28: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 29: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 30: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 31: google.protobuf.FieldMask
+	(*Work)(nil),                   // 32: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 33: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
 	3,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	28, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	28, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	28, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	29, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	29, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	29, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
 	4,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
 	2,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
 	1,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	29, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
-	29, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	29, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	5,  // 10: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
-	0,  // 11: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 12: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 13: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 14: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 15: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	30, // 16: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 17: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	31, // 18: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
-	0,  // 19: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 20: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 21: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	28, // 22: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	22, // 23: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	32, // 24: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
-	23, // 25: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	28, // 26: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	22, // 27: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	6,  // 28: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	8,  // 29: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	10, // 30: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	12, // 31: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	14, // 32: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	16, // 33: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	18, // 34: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	20, // 35: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	24, // 36: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	26, // 37: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	7,  // 38: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	9,  // 39: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	11, // 40: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	13, // 41: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	15, // 42: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	17, // 43: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	19, // 44: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	21, // 45: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	25, // 46: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	27, // 47: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	38, // [38:48] is the sub-list for method output_type
-	28, // [28:38] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	30, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	30, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	30, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	6,  // 10: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
+	5,  // 11: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
+	0,  // 12: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 13: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 14: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 15: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
+	0,  // 16: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	31, // 17: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 18: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	32, // 19: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 20: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 21: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 22: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	29, // 23: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 24: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	33, // 25: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	24, // 26: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	29, // 27: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	23, // 28: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	7,  // 29: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	9,  // 30: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	11, // 31: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	13, // 32: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	15, // 33: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	17, // 34: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	19, // 35: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	21, // 36: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	25, // 37: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	27, // 38: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	8,  // 39: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	10, // 40: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	12, // 41: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	14, // 42: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	16, // 43: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	18, // 44: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	20, // 45: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	22, // 46: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	26, // 47: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	28, // 48: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	39, // [39:49] is the sub-list for method output_type
+	29, // [29:39] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2554,7 +2626,7 @@ func file_admin_v1_stream_proto_init() {
 	}
 	file_admin_v1_backup_proto_init()
 	file_admin_v1_cluster_proto_init()
-	file_admin_v1_stream_proto_msgTypes[20].OneofWrappers = []any{
+	file_admin_v1_stream_proto_msgTypes[21].OneofWrappers = []any{
 		(*EraseRecordsRequest_Offset)(nil),
 		(*EraseRecordsRequest_Time)(nil),
 		(*EraseRecordsRequest_Next)(nil),
@@ -2565,7 +2637,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -58,12 +58,14 @@ export function totals(stream) {
     bytes: sum(parts, (p) => p.bytes),
     archived: sum(parts, (p) => p.archivedBytes),
     end: leaderless ? null : sum(parts, (p) => p.highWatermark),
+    skipped: sum(parts, (p) => p.skippedOffsets),
     leaderless,
   }
 }
 
-// growth returns the records a second between two looks at a stream, each {time, end}, or null if that is not known.
+// growth returns the records a second between two looks at a stream, each {time, end, skipped}, or null if that is not known.
 export function growth(before, after) {
   if (!before || before.end === null || after.end === null || after.end < before.end || after.time <= before.time) return null
+  if (after.skipped > before.skipped) return null // a recovery has moved the end
   return ((after.end - before.end) * 1000) / (after.time - before.time)
 }

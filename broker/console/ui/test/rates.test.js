@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { changes, p50, p99, perSecond } from '../src/rates.js'
+import { changes, growth, p50, p99, perSecond, totals } from '../src/rates.js'
 
 const now = Date.parse('2026-01-02T12:00:00Z')
 const pulse = (node, values) => ({ node, values, streams: {} })
@@ -29,4 +29,10 @@ test('acks of an older node leave a gap', () => {
   assert.deepEqual(quantiles(before, [acked(1, 100, 0, 0, 0), pulse(2, { ackCount: 6 })]), [null, null])
   assert.deepEqual(quantiles(before, [acked(1, 100, 0, 0, 0), acked(2, 6, 0, 0, 0)]), [null, null])
   assert.deepEqual(quantiles(before, [acked(1, 100, 0, 0, 0), pulse(2, { ackCount: 5 })]), [0.5, 0.99])
+})
+
+test('the offsets that a recovery skips are no traffic', () => {
+  const look = (time, high, skipped) => ({ time, ...totals({ partitionStates: [{ leader: '1', highWatermark: `${high}`, skippedOffsets: `${skipped}` }] }) })
+  assert.equal(growth(look(0, 10, 0), look(1000, 1e12, 1e12 - 10)), null)
+  assert.equal(growth(look(0, 1e12, 1e12 - 10), look(1000, 1e12 + 5, 1e12 - 10)), 5)
 })

@@ -117,16 +117,16 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	if err != nil {
 		return out, err
 	}
-	var first, end uint64
+	var first, newest, end uint64
 	inStore := false // an estimate does not wait for a download
 	if estimate != nil && *r == (jsapi.InfoRequest{}) {
-		first, end, inStore = estimate.First, estimate.End, estimate.InStore
+		first, newest, end, inStore = estimate.First, estimate.End-1, estimate.End, estimate.InStore
 		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
 	} else {
 		err := s.held.Look(func(x *subjectindex.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
-			out.Subjects = len(x.ByName)
-			out.NumDeleted = int(end - first - x.Seen)
+			out.Subjects, newest = len(x.ByName), x.Skipped.Back(end, 1)
+			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)
 			if r.Deleted && out.NumDeleted <= mostDeleted {
 				for offset := range x.Gaps {
 					out.Deleted = append(out.Deleted, sequence(offset))
@@ -160,7 +160,7 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 	if !inStore {
 		_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
 	}
-	_, _ = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
+	_, _ = s.log.At(newest, func(r *Record) { out.LastTime = timeOf(r.Stored) })
 	return out, nil
 }
 

@@ -307,7 +307,10 @@ func (d *dump) entry(e *storage.Entry) error {
 		Time: unixMilli(e.Time), Bytes: len(e.Payload)}
 	text := ""
 	if e.Records > 0 && !d.catalog {
-		text = fmt.Sprintf(", %s, %s", prose.Plural(e.Records, "record"), cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)))
+		if _, err := raft.Descriptors(*e); err == nil && raft.BatchCount(*e) == 0 { // it only leaves offsets free
+			item.Records = 0
+		}
+		text = fmt.Sprintf(", %s, %s", prose.Plural(item.Records, "record"), cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)))
 	} else if json.Valid(e.Payload) {
 		item.Command = e.Payload
 		text = " " + string(e.Payload)
@@ -318,7 +321,7 @@ func (d *dump) entry(e *storage.Entry) error {
 	if err := d.print(dumpItem{Entry: item}, "entry %d, term %d: %s%s\n", e.Index, e.Term, item.Kind, text); err != nil {
 		return err
 	}
-	if e.Records == 0 || d.catalog {
+	if item.Records == 0 || d.catalog {
 		return d.count()
 	}
 	err := inspect.EachBatch(e, d.batch)

@@ -70,7 +70,7 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
 		oldest = lost.Start
 	}
-	lastOfAll := max(x.Next, 1) - 1
+	lastOfAll := x.Skipped.Back(x.Next, 1)
 	switch l.config.Deliver {
 	case "new":
 		c.Next = x.Next

@@ -83,7 +83,7 @@ const passedBytes = 1 << 20
 // notePassedLocked has the position stored if the cursor has passed many records. The next leader reads from there.
 func (l *Ledger) notePassedLocked() {
 	x, next := l.index, l.cursor.Next
-	if passed := next - min(next, max(l.from, l.through)); x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
+	if passed := x.Skipped.Records(max(l.from, l.through), next); x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
 		l.changed = l.changed || l.untold.Start >= l.untold.End // the next leader has to find a loss again
 	}
 }
@@ -177,9 +177,7 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		if f.Number == 0 || f.Offset >= x.Next { // of a native worker
 			continue
 		}
-		for ; to <= f.Offset; to++ {
-			open = append(open, to)
-		}
+		open, to = slices.AppendSeq(open, x.Skipped.Used(to, f.Offset+1).All), max(to, f.Offset+1)
 		d := l.add(f.Offset, f.Number)
 		if d.count, d.why = max(int(f.Deliveries), 1), f.Reason; d.why != "" {
 			d.failed = d.count
@@ -193,6 +191,10 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	if x.Unread(to) > 0 {
 		c.Next = max(to, x.Deleted)
 	}
+	for _, r := range k.Left {
+		l.untold.Add(x.LostIn(r.Start, r.End))
+	}
+	l.untold.Add(x.LostIn(k.To, to))
 	for _, offset := range open {
 		if l.untold.Add(x.LostIn(offset, offset+1)); l.wantsLocked(offset) {
 			c.Only = append(c.Only, offset)
