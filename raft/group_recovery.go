@@ -256,7 +256,10 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	if g.committed() >= i || s.some(func(a *surveyResponse) bool { return a.committed >= i }) {
 		return false
 	}
-	synced, voters, mayHave := !g.torn(), 0, 0
+	// The only replica of a partition cuts a torn write off (storage.Config.KeepTorn), so its holes were synced.
+	_, partition := g.cfg.Machine.(recordMachine)
+	onlyReplica := partition && len(s.servers) == 0
+	synced, voters, mayHave := !g.torn() || onlyReplica, 0, 0
 	for _, m := range s.newestMembers() {
 		a := s.answers[m.Server] // nil for this server, and for one whose disk is lost
 		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.list()[0]))

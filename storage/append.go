@@ -89,7 +89,7 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	}
 	entries = entries[:n]
 	end := l.encode(s, entries, at, commit)
-	waited, err := l.store(s, at.position, end.position)
+	waited, err := l.store(s, at.position, end)
 	clear(l.vector)
 	if err != nil {
 		return 0, err
@@ -101,11 +101,12 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	return n, nil
 }
 
-// store makes l.vector, the bytes [pos, end) of s, durable. It returns how long it waited for the sync.
-func (l *Log) store(s *segment, pos, end int64) (time.Duration, error) {
+// store makes l.vector, the frames of s from pos to last, durable. It returns how long it waited for the sync.
+func (l *Log) store(s *segment, pos int64, last mark) (time.Duration, error) {
+	end := last.position
 	if l.usesWAL(end - pos) {
 		began := time.Now()
-		if err := l.writeAhead(s, pos); err == nil {
+		if err := l.writeAhead(s, pos, last); err == nil {
 			return time.Since(began), nil
 		} else if err != errNoRoom {
 			return 0, l.fail("write", err)

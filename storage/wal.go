@@ -31,6 +31,7 @@ type WAL struct {
 	active, older *walFile
 	free          bool // older is ready for the next lap
 	scratch       []byte
+	receipts      recentReceipts
 
 	mu   sync.Mutex
 	next *walBatch // takes appends until its write begins
@@ -128,7 +129,7 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	if !w.running() {
 		return errNoRoom
 	}
-	size := writeBytes(b.records)
+	size := writeBytes(b.records, w.receipts.newest)
 	if !w.active.fits(size) {
 		w.active.refused = max(w.active.refused, size)
 		w.active.filledIn = cmp.Or(w.active.filledIn, time.Since(w.active.began), 1)
@@ -145,9 +146,12 @@ func (w *WAL) writeLocked(b *walBatch) error {
 		w.scratch = sectors
 	}
 	encodeWrite(sectors, b.records)
+	w.receipts.fill(sectors, b.records)
+	write := sectorTag{lap: f.lap, first: int(f.end / walBlock), blocks: int(size / walBlock)}
 	if err := f.write(sectors); err != nil {
 		return w.fail("write-ahead log", err)
 	}
+	w.receipts.add(write, b.records)
 	w.syncs.Add(1)
 	if len(f.segments) == 0 {
 		f.began = time.Now()

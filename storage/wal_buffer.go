@@ -85,8 +85,9 @@ func (l *Log) usesWAL(size int64) bool {
 	return l.cfg.WAL.running() && max(size, l.usualWrite) < smallWrite
 }
 
-// writeAhead makes l.vector, the frames at pos in s, durable in the WAL. It returns errNoRoom if the WAL cannot take them.
-func (l *Log) writeAhead(s *segment, pos int64) error {
+// writeAhead makes l.vector, the frames of s from pos to last, durable in the WAL. It returns errNoRoom if the WAL cannot
+// take them.
+func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 	b := &s.buffer
 	if !b.changing.TryLock() {
 		b.changing.Lock()
@@ -99,7 +100,7 @@ func (l *Log) writeAhead(s *segment, pos int64) error {
 		}
 	}
 	r := walRecord{partition: s.id.partition, segment: s.id.id, seed: s.seed,
-		flushed: cmp.Or(b.frames.from, pos), position: pos, frames: bytes.Join(l.vector, nil)}
+		flushed: cmp.Or(b.frames.from, pos), position: pos, frames: bytes.Join(l.vector, nil), last: last}
 	if err := l.cfg.WAL.append(s, r); err != nil {
 		return err
 	}

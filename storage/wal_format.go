@@ -29,12 +29,13 @@ import (
 // A write has whole blocks, so it never touches an earlier one. Block 0 has an empty write that begins the lap. The last
 // block stays unused, so a file that ends after a write is truncated. The contents of a write's sectors are, joined:
 //
-//	Count u32 | Item... | Frames... | Zeros | Item... | Count u32
+//	Count u32 | Item... | Frames... | Padding | Item... | Count u32
 //
 //	Item: Partition u64 | Segment u64 | Seed u32 | Flushed u32 | Position u32 | Length u32
 //
 // An item says that the next Length bytes of Frames belong at Position in a segment, whose file was synced up to Flushed.
-// The items are stored twice, so that a corrupt write still tells which logs it covers.
+// The items are stored twice, so that a corrupt write still tells which logs it covers. The padding has zeros, and then
+// receipts for earlier writes (wal_receipt.go).
 const (
 	walDir = "wal"
 	// WALNote is the file without which ReplayWAL accepts that records are lost.
@@ -62,6 +63,7 @@ type walRecord struct {
 	seed               uint32
 	flushed, position  int64
 	frames             []byte
+	last               mark // the state after the frames; a replay knows it only from a receipt
 
 	corrupt bool // some of the bytes are from a bad sector
 	torn    bool // some are missing from the last write
@@ -69,11 +71,37 @@ type walRecord struct {
 
 func (r *walRecord) end() int64 { return r.position + int64(len(r.frames)) }
 
+// confirmed reports whether a replay has found a receipt for the record.
+func (r *walRecord) confirmed() bool { return r.last != mark{} }
+
+func (r *walRecord) appendItem(b []byte) []byte {
+	le := binary.LittleEndian
+	b = le.AppendUint64(le.AppendUint64(b, r.partition), r.segment)
+	for _, v := range [...]uint32{r.seed, uint32(r.flushed), uint32(r.position), uint32(len(r.frames))} {
+		b = le.AppendUint32(b, v)
+	}
+	return b
+}
+
+// decodeItem returns a record without its frames, and their length, which may be up to room.
+func decodeItem(item []byte, room int) (r walRecord, length int, ok bool) {
+	le := binary.LittleEndian
+	r = walRecord{partition: le.Uint64(item), segment: le.Uint64(item[8:]), seed: le.Uint32(item[16:]),
+		flushed: int64(le.Uint32(item[20:])), position: int64(le.Uint32(item[24:]))}
+	n := le.Uint32(item[28:])
+	return r, int(n), n <= uint32(room) && r.flushed >= headerBytes && r.position >= r.flushed && r.position-r.flushed <= maxWALBytes
+}
+
 // sectorTag is the header of a sector.
 type sectorTag struct {
 	lap           uint64
 	first, blocks int
 	valid         bool
+}
+
+// content returns where the contents of the sector's write are in a walImage.
+func (t sectorTag) content() (from, to int) {
+	return t.first * blockSectors * sectorContent, (t.first + t.blocks) * blockSectors * sectorContent
 }
 
 func walSeed(id uint32, lap uint64) uint32 { return id + uint32(lap%2) }
@@ -90,38 +118,43 @@ func sealSectors(b []byte, seed uint32, lap uint64, pos int64) {
 	}
 }
 
-// writeBytes returns the size of a write with these records.
-func writeBytes(records []walRecord) int64 {
-	content := 2 * (4 + walItemBytes*len(records))
+// itemsBytes returns the size of one copy of the items, with their count.
+func itemsBytes(records []walRecord) int { return 4 + walItemBytes*len(records) }
+
+// contentBytes returns the size of the contents of a write, without the padding.
+func contentBytes(records []walRecord) int {
+	content := 2 * itemsBytes(records)
 	for i := range records {
 		content += len(records[i].frames)
 	}
-	return roundUp(int64(content), blockSectors*sectorContent) / sectorContent * sectorBytes
+	return content
+}
+
+// writeBytes returns the size of a write with these records, and at least that much padding.
+func writeBytes(records []walRecord, padding int) int64 {
+	return roundUp(int64(contentBytes(records)+padding), blockSectors*sectorContent) / sectorContent * sectorBytes
+}
+
+// putContent copies p to a position in the contents of the sectors b, and returns the position after it.
+func putContent(b []byte, at int, p []byte) int {
+	for len(p) > 0 {
+		sector := b[at/sectorContent*sectorBytes:][sectorHead:sectorBytes]
+		n := copy(sector[at%sectorContent:], p)
+		at, p = at+n, p[n:]
+	}
+	return at
 }
 
 // encodeWrite puts records into the sectors of b, which has writeBytes.
 func encodeWrite(b []byte, records []walRecord) {
 	clear(b)
-	put := func(at int, p []byte) int {
-		for len(p) > 0 {
-			sector := b[at/sectorContent*sectorBytes:][sectorHead:sectorBytes]
-			n := copy(sector[at%sectorContent:], p)
-			at, p = at+n, p[n:]
-		}
-		return at
-	}
-	le, item := binary.LittleEndian, make([]byte, 0, walItemBytes)
-	end, count := len(b)/sectorBytes*sectorContent-4, le.AppendUint32(item, uint32(len(records)))
-	put(end, count)
-	front, back := put(0, count), end-walItemBytes*len(records)
-	frames := front + walItemBytes*len(records)
+	item := make([]byte, 0, walItemBytes)
+	end, count := len(b)/sectorBytes*sectorContent-4, binary.LittleEndian.AppendUint32(item, uint32(len(records)))
+	putContent(b, end, count)
+	front, back, frames := putContent(b, 0, count), end-walItemBytes*len(records), itemsBytes(records)
 	for i := range records {
-		r := &records[i]
-		item = le.AppendUint64(le.AppendUint64(item[:0], r.partition), r.segment)
-		for _, v := range [...]uint32{r.seed, uint32(r.flushed), uint32(r.position), uint32(len(r.frames))} {
-			item = le.AppendUint32(item, v)
-		}
-		front, back, frames = put(front, item), put(back, item), put(frames, r.frames)
+		item = records[i].appendItem(item[:0])
+		front, back, frames = putContent(b, front, item), putContent(b, back, item), putContent(b, frames, records[i].frames)
 	}
 }
 
@@ -130,6 +163,8 @@ type walImage struct {
 	lap     uint64 // the newest of any sector
 	tags    []sectorTag
 	content []byte // of all sectors, joined
+
+	receipts map[writeID]receipt // see shareReceipts
 }
 
 // decodeSectors takes over b, the bytes of a file.
@@ -166,32 +201,59 @@ func (im *walImage) intact(from, to int) bool {
 	return !slices.ContainsFunc(im.under(from, to), func(t sectorTag) bool { return !im.current(t) })
 }
 
-// records returns the records of the lap, in order. complete is false if corruption may hide others.
-func (im *walImage) records() (all []walRecord, complete bool) {
-	var writes []sectorTag
-	next, complete := 1, true
-	for i, t := range im.tags {
-		if im.earlier(t) {
-			clear(im.content[i*sectorContent:][:sectorContent])
-		} else if im.current(t) && t.first >= next {
-			complete = complete && t.first == next
+// writes returns the writes of the lap that have a good sector, in order.
+func (im *walImage) writes() (writes []sectorTag) {
+	next := 1
+	for _, t := range im.tags {
+		if im.current(t) && t.first >= next {
 			writes, next = append(writes, t), t.first+t.blocks
 		}
 	}
-	for i, w := range writes {
-		from, to := w.first*blockSectors*sectorContent, (w.first+w.blocks)*blockSectors*sectorContent
-		if to > len(im.content) {
-			return all, false
-		}
-		torn := i == len(writes)-1 && slices.ContainsFunc(im.under(from, to), im.earlier)
-		records, ok := im.decodeWrite(from, to, torn)
-		all, complete = append(all, records...), complete && (ok || torn)
-	}
-	return all, complete && im.has(next, sectorTag.isValid)
+	return writes
 }
 
-// decodeWrite decodes the write with the content [from, to). It fails if both copies of the items are bad.
-func (im *walImage) decodeWrite(from, to int, torn bool) (records []walRecord, ok bool) {
+// records returns the records of the lap, in order. complete is false if corruption may hide others.
+func (im *walImage) records() (all []walRecord, complete bool) {
+	for i, t := range im.tags {
+		if im.earlier(t) {
+			clear(im.content[i*sectorContent:][:sectorContent])
+		}
+	}
+	writes, complete := im.writes(), true
+	for block := 1; ; {
+		receipt, confirmed := im.receipts[writeID{im.lap, block}]
+		confirmed = confirmed && (block+receipt.blocks)*blockSectors <= len(im.tags)
+		var records []walRecord
+		known := false
+		switch {
+		case len(writes) > 0 && writes[0].first <= block:
+			w := writes[0]
+			from, to := w.content()
+			torn := len(writes) == 1 && to <= len(im.content) && slices.ContainsFunc(im.under(from, to), im.earlier)
+			records, known = im.decodeWrite(w, torn)
+			known, writes, block = known || torn, writes[1:], w.first+w.blocks
+		case confirmed:
+			block += receipt.blocks
+		case len(writes) == 0 && im.has(block, sectorTag.isValid):
+			return all, complete
+		case block*blockSectors >= len(im.tags):
+			return all, false
+		default:
+			block++
+		}
+		if confirmed {
+			records, known = receipt.confirm(records)
+		}
+		all, complete = append(all, records...), complete && known
+	}
+}
+
+// decodeWrite decodes a write. It fails if the file ends within it, or if both copies of the items are bad.
+func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok bool) {
+	from, to := w.content()
+	if to > len(im.content) {
+		return nil, false
+	}
 	le, room := binary.LittleEndian, uint32((to-from-8)/2/walItemBytes)
 	var items []byte
 	if n := le.Uint32(im.content[from:]); n <= room && im.intact(from, from+4+int(n)*walItemBytes) {
@@ -203,10 +265,8 @@ func (im *walImage) decodeWrite(from, to int, torn bool) (records []walRecord, o
 	}
 	at := from + 4 + len(items)
 	for item := range slices.Chunk(items, walItemBytes) {
-		r := walRecord{partition: le.Uint64(item), segment: le.Uint64(item[8:]), seed: le.Uint32(item[16:]),
-			flushed: int64(le.Uint32(item[20:])), position: int64(le.Uint32(item[24:]))}
-		length := le.Uint32(item[28:])
-		if length > uint32(to-at) || r.flushed < headerBytes || r.position < r.flushed || r.position-r.flushed > maxWALBytes {
+		r, length, ok := decodeItem(item, to-at)
+		if !ok {
 			return nil, false
 		}
 		r.frames = im.content[at:][:length]

@@ -25,7 +25,7 @@ func walFileWith(size int64, fill func([]byte)) []byte {
 
 // A later build must replay the WAL that a crash of this one leaves.
 func TestWALFormat(t *testing.T) {
-	b := walFileWith(writeBytes(sampleRecords), func(b []byte) { encodeWrite(b, sampleRecords) })
+	b := walFileWith(writeBytes(sampleRecords, 0), func(b []byte) { encodeWrite(b, sampleRecords) })
 	const start = "0200000000000000" + "0100" + "0200" + "02000000" +
 		"0700000000000000" + "0200000000000000" + "ddccbbaa" + "40000000" + "80000000" + "06000000"
 	if got := fmt.Sprintf("%x", b[walBlock+4:][:len(start)/2]); got != start {
@@ -60,7 +60,7 @@ func TestWALNextSize(t *testing.T) {
 }
 
 func FuzzWAL(f *testing.F) {
-	sample := make([]byte, writeBytes(sampleRecords))
+	sample := make([]byte, writeBytes(sampleRecords, 0))
 	encodeWrite(sample, sampleRecords)
 	f.Add(sample, uint16(0), uint16(0))
 	f.Add(sample, uint16(walBlock), uint16(600))
@@ -72,9 +72,51 @@ func FuzzWAL(f *testing.F) {
 		for i := range records {
 			records[i].corrupt = false
 		}
-		b = walFileWith(writeBytes(records), func(b []byte) { encodeWrite(b, records) })
+		b = walFileWith(writeBytes(records, 0), func(b []byte) { encodeWrite(b, records) })
 		if again, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(again, records) {
 			t.Errorf("%+v becomes %+v", records, again)
+		}
+	})
+}
+
+// sampleReceipts has the receipt of a write in block 3 of the first lap.
+func sampleReceipts() (h recentReceipts) {
+	r := sampleRecords[0]
+	r.last = mark{index: 0x11, term: 0x12, offset: 0x13, crc: 0x14}
+	h.add(sectorTag{lap: firstLap, first: 3, blocks: 1}, []walRecord{r})
+	return h
+}
+
+func walFileWithReceipts(h recentReceipts) *walImage {
+	return decodeSectors(walFileWith(writeBytes(sampleRecords, h.newest), func(b []byte) {
+		encodeWrite(b, sampleRecords)
+		h.fill(b, sampleRecords)
+	}), 5)
+}
+
+func TestWALReceiptFormat(t *testing.T) {
+	const want = "00" + "0700000000000000" + "0200000000000000" + "ddccbbaa" + "40000000" + "80000000" + "06000000" +
+		"1100000000000000" + "1200000000000000" + "1300000000000000" + "14000000" + "0200000000000000" + "0300" + "0100" + "01000000"
+	im := walFileWithReceipts(sampleReceipts())
+	_, end := im.writes()[0].content()
+	if got := fmt.Sprintf("%x", im.content[end-itemsBytes(sampleRecords)-len(want)/2:][:len(want)/2]); got != want {
+		t.Errorf("the padding ends with %s", got)
+	}
+	if got, complete := im.records(); !complete || !reflect.DeepEqual(got, sampleRecords) {
+		t.Errorf("a reader that ignores receipts decodes %+v, complete: %v", got, complete)
+	}
+}
+
+func FuzzWALReceipts(f *testing.F) {
+	f.Add(sampleReceipts().bytes)
+	f.Fuzz(func(t *testing.T, padding []byte) {
+		im := walFileWithReceipts(recentReceipts{padding, len(padding)})
+		shareReceipts(im)
+		records, _ := im.records()
+		for _, r := range records {
+			if len(r.frames) > len(im.content) || r.confirmed() && r.last.position != r.end() {
+				t.Errorf("%d bytes at %d end with %+v", len(r.frames), r.position, r.last)
+			}
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"sync"
@@ -83,6 +84,9 @@ type patch struct {
 	// size is the new length of the file. If records may be lost, it is no multiple of a block. Open takes that for a torn
 	// tail, so the doubt is as durable as the patch, whoever opens the log and whenever.
 	size int64
+	// manifest, unless it is nil, records a synced end after corrupt records that have a receipt. So Open reports them as
+	// damage, and they keep their indexes and offsets.
+	manifest *manifest
 }
 
 func (p patch) apply(fsys FS, name string) error {
@@ -96,7 +100,14 @@ func (p patch) apply(fsys FS, name string) error {
 			err = f.Sync()
 		}
 	}
-	return errors.Join(err, f.Close())
+	if err = errors.Join(err, f.Close()); err != nil || p.manifest == nil {
+		return err
+	}
+	dir := path.Dir(name)
+	if err := fsys.Remove(join(dir, manifestTemp)); err != nil && !isMissing(err) {
+		return err
+	}
+	return writeManifest(fsys, dir, p.manifest)
 }
 
 // planReplay changes nothing.
@@ -155,6 +166,7 @@ func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 	if images[0].lap > images[1].lap {
 		slices.Reverse(images)
 	}
+	shareReceipts(images...)
 	logs := make(map[uint64][]walRecord)
 	for _, im := range images {
 		records, complete := im.records()
@@ -224,12 +236,17 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	id := identity{cluster: m.cluster, partition: m.partition, id: meta.id, salt: meta.salt}
 	s, flushed := &segment{dir: dir, id: id, seed: id.seed(), meta: meta}, meta.end.position
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.segment != meta.id || w.seed != s.seed })
+	var changed *manifest
 	for _, w := range records {
 		flushed = max(flushed, w.flushed)
+		// Even if the manifest has this end: an earlier replay may have died before it synced the directory.
+		if w.corrupt && w.confirmed() && w.end() >= meta.end.position {
+			m.segments[len(m.segments)-1].end, m.clean, changed = w.last, false, &m
+		}
 	}
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.position < flushed })
 	doubt := old || !r.complete
-	if len(records) == 0 && !doubt {
+	if len(records) == 0 && !doubt && changed == nil {
 		return nil
 	}
 	if s.file, err = r.fs.Open(s.name()); err != nil {
@@ -240,6 +257,7 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	if err != nil {
 		return &UnreadableError{Path: s.name(), Err: err}
 	}
+	p.manifest = changed
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.patches[s.name()] = p
@@ -277,9 +295,9 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 			copy(place, w.frames)
 		}
 		good, headers := s.checkFrames(place)
-		lost = !good && (lost || !headers)
+		lost = !good && !w.confirmed() && (lost || !headers)
 	}
-	p := patch{overlay{from, s.zeroedTo(end), [][]byte{b}}, max(size, s.zeroedTo(end))}
+	p := patch{overlay: overlay{from, s.zeroedTo(end), [][]byte{b}}, size: max(size, s.zeroedTo(end))}
 	if (doubt || lost || size%indexBlock != 0) && p.size%indexBlock == 0 {
 		p.size++
 	}

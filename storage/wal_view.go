@@ -1,6 +1,9 @@
 package storage
 
-import "path"
+import (
+	"maps"
+	"path"
+)
 
 // ViewWAL returns logs as ReplayWAL would leave it, for Inspect. It changes nothing on disk. data is the file system of
 // the WAL, and logs has its root in the directory dir of that. id and the errors are those of ReplayWAL.
@@ -9,7 +12,14 @@ func ViewWAL(data FS, id uint32, logs FS, dir string) (FS, Replayed, error) {
 	if err != nil {
 		return nil, Replayed{}, err
 	}
-	return inspectFS{patchedFS{logs, dir, r.patches}}, r.found, nil
+	files := maps.Clone(r.patches)
+	for name, p := range r.patches {
+		if p.manifest != nil {
+			b := encodeManifest(p.manifest)
+			files[join(path.Dir(name), manifestName)] = patch{overlay: overlay{0, int64(len(b)), [][]byte{b}}, size: int64(len(b))}
+		}
+	}
+	return inspectFS{patchedFS{logs, dir, files}}, r.found, nil
 }
 
 type patchedFS struct {

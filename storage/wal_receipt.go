@@ -1,0 +1,111 @@
+package storage
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// A receipt says that a write of the WAL was synced, and where its logs ended after it. Later writes carry it, so a
+// replay knows the entries and offsets of a write of which nothing can be read:
+//
+//	Line... | Lap u64 | First u16 | Blocks u16 | Count u32
+//
+//	Line: Item | Index u64 | Term u64 | Offset u64 | CRC u32
+//
+// Lap, First and Blocks are those of the write's sectors. It has Count items. The rest of a line describes the last
+// frame of the item; Offset is the one after its records.
+//
+// The padding of a write ends with the receipt of the write before. Older receipts precede that as far as there is
+// room, so they are read backwards, up to a Count of 0 or one that does not fit. Receipts are optional: some builds
+// neither write nor read them.
+const (
+	receiptLineBytes = walItemBytes + 3*8 + 4
+	receiptFootBytes = 8 + 2 + 2 + 4
+)
+
+// recentReceipts has the encoded receipts of the last writes, oldest first.
+type recentReceipts struct {
+	bytes  []byte
+	newest int // the length of the last one
+}
+
+// add adds the receipt of a write that is synced.
+func (h *recentReceipts) add(write sectorTag, records []walRecord) {
+	le, b := binary.LittleEndian, h.bytes
+	if len(b) > 2*walBlock {
+		b = append(b[:0], b[len(b)-walBlock:]...) // no padding has room for more
+	}
+	for i := range records {
+		last := &records[i].last
+		b = le.AppendUint64(le.AppendUint64(records[i].appendItem(b), uint64(last.index)), uint64(last.term))
+		b = le.AppendUint32(le.AppendUint64(b, uint64(last.offset)), last.crc)
+	}
+	b = le.AppendUint16(le.AppendUint16(le.AppendUint64(b, write.lap), uint16(write.first)), uint16(write.blocks))
+	h.bytes, h.newest = le.AppendUint32(b, uint32(len(records))), len(records)*receiptLineBytes+receiptFootBytes
+}
+
+// fill puts receipts into the padding of b, which encodeWrite has made of records.
+func (h *recentReceipts) fill(b []byte, records []walRecord) {
+	size := len(b) / sectorBytes * sectorContent
+	n := min(size-contentBytes(records), len(h.bytes))
+	putContent(b, size-itemsBytes(records)-n, h.bytes[len(h.bytes)-n:])
+}
+
+// writeID names a write by its lap and its first block.
+type writeID struct {
+	lap   uint64
+	first int
+}
+
+type receipt struct {
+	blocks int
+	lines  []byte
+}
+
+// shareReceipts gives each image the intact receipts of all. That of a lap's last write is in the other file.
+func shareReceipts(images ...*walImage) {
+	le, all := binary.LittleEndian, make(map[writeID]receipt)
+	for _, im := range images {
+		im.receipts = all
+		for _, w := range im.writes() {
+			records, ok := im.decodeWrite(w, false)
+			if !ok {
+				continue
+			}
+			from, to := w.content()
+			from, to = from+contentBytes(records)-itemsBytes(records), to-itemsBytes(records)
+			for to-from >= receiptFootBytes {
+				foot := im.content[to-receiptFootBytes : to]
+				blocks, count := int(le.Uint16(foot[10:])), int64(le.Uint32(foot[12:]))
+				size := count*receiptLineBytes + receiptFootBytes
+				if blocks == 0 || count == 0 || size > int64(to-from) || !im.intact(to-int(size), to) {
+					break
+				}
+				to -= int(size)
+				all[writeID{le.Uint64(foot), int(le.Uint16(foot[8:]))}] = receipt{blocks, im.content[to:][:size-receiptFootBytes]}
+			}
+		}
+	}
+}
+
+// confirm returns the records of the receipt's write. found is what decodeWrite has read of it. If that is nothing, the
+// frames are zeros.
+func (c receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
+	le, room := binary.LittleEndian, c.blocks*blockSectors*sectorContent
+	for line := range slices.Chunk(c.lines, receiptLineBytes) {
+		r, length, ok := decodeItem(line, room)
+		if !ok {
+			return found, false
+		}
+		if i := len(records); i < len(found) {
+			r.frames, r.corrupt = found[i].frames, found[i].corrupt
+		} else {
+			r.frames, r.corrupt = make([]byte, length), true
+		}
+		line = line[walItemBytes:]
+		r.last = mark{position: r.end(), index: Index(le.Uint64(line)), term: Term(le.Uint64(line[8:])),
+			offset: Offset(le.Uint64(line[16:])), crc: le.Uint32(line[24:])}
+		records, room = append(records, r), room-length
+	}
+	return records, true
+}
