@@ -22,7 +22,8 @@ import (
 // A torn last write causes doubt too, because an acknowledged write that was corrupted later looks the same.
 //
 // No timer ends the doubt. Either a leader confirms that the replica has everything, or all other replicas tell where
-// their logs end. No disk has more than the longest of these logs, so that one may lead.
+// their logs end. No disk has more than the longest of these logs, so that one may lead. After a torn write, the
+// answer of the former leader can be enough (group_formerleader.go).
 
 // position is where a log ends. Positions are ordered as Raft compares logs (§5.4.1).
 type position struct {
@@ -83,8 +84,10 @@ func (g *Group) torn() bool { return g.lacks() && g.cfg.Stable.missing().index =
 func (g *Group) mayElect(end position) error {
 	needed := g.cfg.Stable.missing()
 	if r := g.current(); r != nil {
-		if longest := r.longest.Load(); longest != nil && longest.below(needed) {
-			needed = *longest
+		for _, bound := range []*position{r.longest.Load(), r.vouched.Load()} {
+			if bound != nil && bound.below(needed) {
+				needed = *bound
+			}
 		}
 	}
 	if g.awaitsFirstLeader() || g.lacks() && end.below(needed) {
@@ -131,10 +134,14 @@ func (g *Group) endDoubt(r *run) {
 	}
 }
 
-// compareEnds limits the doubt to the longest log, if all replicas answer.
+// compareEnds limits the doubt to the log of the former leader, and to the longest log if all replicas answer.
 func (g *Group) compareEnds(r *run) {
 	s := g.newSurvey(r.trans.ctx)
-	if !s.askAll(surveyRequest{}, func(_ ServerID, a *surveyResponse) bool { return a.leads }) || !s.speaksForGroup() {
+	complete := s.askAll(surveyRequest{}, func(server ServerID, a *surveyResponse) bool {
+		s.askFormerLeader(r, server, a)
+		return a.leads
+	})
+	if !complete || !s.speaksForGroup() {
 		return
 	}
 	best, end, canLead := g.cfg.Server, endOf(g.cfg.Log), true

@@ -32,6 +32,7 @@ type Peers interface {
 	//	*RecordsRequest                *RecordsResponse
 	//	*EntriesRequest                *EntriesResponse
 	//	*readIndexRequest              *ConfirmResponse; Peers that do not know it return ErrRefused
+	//	*ledRequest                    *ledResponse; Peers that do not know it return ErrRefused
 	//	*surveyRequest                 *surveyResponse; Peers that do not know it return ErrRefused
 	//	*outlineRequest                *outlineResponse; Peers that do not know it return ErrRefused
 	//

@@ -130,6 +130,7 @@ func (g *Group) sendEarly(logs []*hraft.Log) {
 func (g *Group) wrote(logs []*hraft.Log) {
 	var roundTrip time.Duration
 	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader {
+		r.led.note(logs[len(logs)-1])
 		if far := r.trans.fill(nil, logs[len(logs)-1].Index); far {
 			roundTrip = r.trans.quorumRoundTrip()
 		}

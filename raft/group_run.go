@@ -25,6 +25,8 @@ type run struct {
 
 	doubted atomic.Bool              // see resolveDoubt
 	longest atomic.Pointer[position] // the end of the longest log, after compareEnds
+	vouched atomic.Pointer[position] // the end of the former leader, after askFormerLeader
+	led     ledEnd
 
 	closing bool // guarded by Group.mu; the run accepts no more futures
 }

@@ -32,6 +32,8 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		return g.entriesHere(r, g.Applied())
 	case *surveyRequest:
 		return g.surveyHere(r)
+	case *ledRequest:
+		return g.ledHere(r)
 	case *ConfirmRequest, *readIndexRequest:
 		applied, err := g.confirmHere(ctx, r)
 		return &ConfirmResponse{Applied: applied}, err

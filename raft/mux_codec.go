@@ -48,6 +48,7 @@ import (
 //	                                                                Length u32, snapshot | Length u32, remains | as entries
 //	16    role of the connection (mux_data.go): Data u8              nothing
 //	17    records of a size: From u64 | To u64 | Bytes u64          as records
+//	18    led (group_formerleader.go): Term u64                     LastIndex u64
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -76,6 +77,7 @@ const (
 	kindSurvey         uint8 = 15
 	kindRole           uint8 = 16
 	kindSizedRecords   uint8 = 17
+	kindLed            uint8 = 18
 	kindError          uint8 = 255
 )
 
@@ -177,6 +179,8 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 		m.kind, m.head = kindEntries, appendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *surveyRequest:
 		m.kind, m.head = kindSurvey, appendBool(appendUint64s(nil, uint64(r.from), uint64(r.to)), r.snapshot)
+	case *ledRequest:
+		m.kind, m.head = kindLed, appendUint64s(nil, uint64(r.term))
 	case *roleRequest:
 		m.kind, m.head = kindRole, appendBool(nil, r.data)
 	case *restRequest:
@@ -317,6 +321,8 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
 	case kindSurvey:
 		request = &surveyRequest{from: storage.Index(d.u64()), to: storage.Index(d.u64()), snapshot: d.bool()}
+	case kindLed:
+		request = &ledRequest{storage.Term(d.u64())}
 	case kindOutline:
 		request = d.outline(sender)
 	case kindRole:
@@ -381,6 +387,8 @@ func encodeResponse(response any) []byte {
 		return appendBool(appendUint64s(nil, r.Term), r.Success)
 	case *hraft.TimeoutNowResponse, *ForwardResponse:
 		return nil
+	case *ledResponse:
+		return appendUint64s(nil, uint64(r.last))
 	case *ConfirmResponse:
 		return appendUint64s(nil, uint64(r.Applied))
 	case *RecordsResponse:
@@ -423,6 +431,8 @@ func decodeResponse(kind uint8, b []byte, response any) error {
 	case *hraft.InstallSnapshotResponse:
 		r.Term, r.Success = d.u64(), d.bool()
 	case *hraft.TimeoutNowResponse, *ForwardResponse:
+	case *ledResponse:
+		r.last = storage.Index(d.u64())
 	case *ConfirmResponse:
 		r.Applied = storage.Index(d.u64())
 	case *RecordsResponse:

@@ -66,6 +66,7 @@ var requests = []any{
 	}, LogStart: 12, Since: 1_700_000_000_000},
 	&RecordsRequest{From: 3, To: 9},
 	&EntriesRequest{From: 3, To: 9},
+	&ledRequest{term: 7},
 	&surveyRequest{from: 3, to: 9, snapshot: true},
 	&restRequest{RPCHeader: header("1.1"), term: 7, last: 5},
 	&roleRequest{data: true},
@@ -111,6 +112,7 @@ func TestAnswersArriveAsTheyWere(t *testing.T) {
 		&RecordsResponse{Next: 9, Entries: []byte("entries")},
 		&EntriesResponse{Next: 9, Entries: []byte("entries")},
 		sampleSurvey,
+		&ledResponse{last: 9},
 		&ForwardResponse{},
 	} {
 		got := reflect.New(reflect.TypeOf(response).Elem()).Interface()
@@ -184,7 +186,7 @@ func FuzzMessages(f *testing.F) {
 			}
 			return
 		}
-		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}, &outlineResponse{}, &surveyResponse{}} {
+		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}, &outlineResponse{}, &surveyResponse{}, &ledResponse{}} {
 			if decodeResponse(kind, b, response) == nil && !bytes.Equal(encodeResponse(response), b) {
 				t.Fatalf("%T changes", response)
 			}

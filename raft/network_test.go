@@ -136,6 +136,8 @@ func (p port) CallContext(ctx context.Context, _ uint64, to ServerID, request, r
 			*r = *a.response.(*EntriesResponse)
 		case *surveyResponse:
 			return decodeResponse(kindSurvey, encodeResponse(a.response), r)
+		case *ledResponse:
+			return decodeResponse(kindLed, encodeResponse(a.response), r)
 		case *ForwardResponse:
 		}
 		return nil

@@ -1,0 +1,76 @@
+package raft
+
+import (
+	"sync/atomic"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A replica whose last write was torn in term T does not know how far its log reached. The leader of T can bound that
+// doubt by its own end E, so that a majority need not wait for the other replicas. It does so only if it has stepped
+// down, and has neither restarted nor lost an entry since.
+//
+// This is safe if every entry that is ever committed with a forgotten ack is in the log up to E:
+//
+//   - A replica stores a term before it acks in it. So the forgotten acks went to leaders of T and of earlier terms.
+//   - What an earlier leader commits, however late, was in the log of the leader of T when it was elected (§5.4.3).
+//   - The leader of T commits only entries that it has synced itself (see pipeline). It never leads in T again, so E
+//     is the last of them, whichever acks are still on their way.
+//
+// The replica then votes only for logs that reach E, as the former leader does, and these have all such entries
+// (§5.4.1). raft compares the log that is left too, which covers the acks since the crash.
+//
+// Each condition is needed. A leader that still leads may be writing an entry that the replica has acked already, and
+// commit it afterwards. After a restart or a truncation, a log may end before E. A follower of T may lag, and the leader
+// of an earlier term knows nothing of T.
+
+// ledRequest asks a replica where its log ended when it stepped down as the leader of a term.
+type ledRequest struct{ term storage.Term }
+
+// ledResponse answers a ledRequest. last is 0 if the replica cannot vouch for that.
+type ledResponse struct{ last storage.Index }
+
+// ledEnd is the last entry that a run of raft has written as the leader. A restart, a repair that stops raft and an
+// installed snapshot each begin a new run, which knows none.
+type ledEnd struct{ term, index atomic.Uint64 }
+
+func (e *ledEnd) note(last *hraft.Log) {
+	e.term.Store(last.Term)
+	e.index.Store(last.Index)
+}
+
+// ledHere answers a ledRequest.
+func (g *Group) ledHere(req *ledRequest) (*ledResponse, error) {
+	r := g.current()
+	if r == nil || storage.Term(r.led.term.Load()) != req.term {
+		return &ledResponse{}, g.Failed()
+	}
+	// The state is read after the term, so the leadership is over, and before the index, so that is final. Only raft's
+	// main goroutine sets these two states, between its writes.
+	state := r.raft.State()
+	steppedDown := state == hraft.Follower || state == hraft.Candidate
+	end := position{req.term, storage.Index(r.led.index.Load())}
+	intact := endOf(g.cfg.Log) == end && !g.lacks() && g.reported.Load() == 0
+	if !steppedDown || !intact {
+		return &ledResponse{}, g.Failed()
+	}
+	return &ledResponse{end.index}, g.Failed()
+}
+
+// askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so. A build that
+// does not know the request refuses it.
+func (s *survey) askFormerLeader(r *run, server ServerID, a *surveyResponse) {
+	g, term := s.group, s.group.cfg.Stable.missing().term
+	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
+	if !onlyTorn || a.end.term != term || r.vouched.Load() != nil {
+		return
+	}
+	ctx, cancel := s.limitWait(server)
+	defer cancel()
+	var led ledResponse
+	if g.call(ctx, server, &ledRequest{term}, &led, nil) == nil && led.last > 0 {
+		r.vouched.Store(&position{term, led.last})
+	}
+}

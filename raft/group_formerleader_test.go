@@ -1,0 +1,102 @@
+package raft
+
+import (
+	"io"
+	"testing"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+func TestOnlyAnIntactFormerLeaderVouches(t *testing.T) {
+	for name, change := range map[string]func(*testing.T, *Group, position){
+		"restarted": func(_ *testing.T, g *Group, _ position) { g.restart(g.current()) },
+		"truncated": func(t *testing.T, g *Group, end position) { must(t, g.cfg.Log.TruncateSuffix(end.index)) },
+		"in doubt":  func(t *testing.T, g *Group, _ position) { must(t, g.cfg.Stable.NoteTorn()) },
+		"corrupt": func(_ *testing.T, g *Group, end position) {
+			g.damaged(&storage.CorruptError{FirstIndex: end.index, EndIndex: end.index + 1})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			trio := newTrio(t, lasting)
+			leader := trio.leader()
+			g, follower := leader.Group(), trio.replicas["2.1"].Group()
+			must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 100)).Err)
+			must(t, follower.Confirm(t.Context()))
+			end := endOf(g.cfg.Log)
+			expect := func(who string, g *Group, term storage.Term, want storage.Index) {
+				t.Helper()
+				if got, err := g.ledHere(&ledRequest{term}); err != nil || got.last != want {
+					t.Fatalf("%s: got %v, %v, want %d", who, got, err, want)
+				}
+			}
+			expect("still leading", g, end.term, 0)
+			expect("a follower", follower, end.term, 0)
+			trio.net.isolate(leader.id(), true)
+			_, err := g.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("3.1"), Term: uint64(end.term) + 1})
+			must(t, err)
+			expect("stepped down", g, end.term, end.index)
+			expect("an earlier term", g, end.term-1, 0)
+			expect("a later term", g, end.term+1, 0)
+			change(t, g, end)
+			expect(name, g, end.term, 0)
+			g.halt(g.current()) // no snapshot fits the truncated log
+		})
+	}
+}
+
+// formerLeader is server 1.1, whose log ends at entry 5 of term 1. The third server is down.
+type formerLeader struct {
+	NoPeers
+	led ledResponse
+	err error
+}
+
+func (p formerLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+	if to == "1.1" {
+		switch r := response.(type) {
+		case *surveyResponse:
+			r.end = position{1, 5}
+			return nil
+		case *ledResponse:
+			*r = p.led
+			return p.err
+		}
+	}
+	return p.NoPeers.Call(group, to, request, response, body)
+}
+
+func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
+	vouches := formerLeader{led: ledResponse{5}}
+	for name, tc := range map[string]struct {
+		peers          formerLeader
+		missing        position
+		joining, votes bool
+	}{
+		"it vouches":           {vouches, position{1, unknownIndex}, false, true},
+		"it cannot vouch":      {formerLeader{}, position{1, unknownIndex}, false, false},
+		"an older build":       {formerLeader{err: ErrRefused}, position{1, unknownIndex}, false, false},
+		"torn in another term": {vouches, position{2, unknownIndex}, false, false},
+		"a known end":          {vouches, position{1, 6}, false, false},
+		"a new replica":        {vouches, position{1, unknownIndex}, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t)
+			n.open()
+			n.followerPartition(t).Close()
+			p := n.partition(func(c *PartitionConfig) {
+				c.Server, c.Join, c.Peers, c.Joining = "2.1", true, tc.peers, func() bool { return tc.joining }
+			})
+			defer p.Close()
+			g := p.Group()
+			must(t, g.cfg.Stable.recordMissing(tc.missing))
+			g.compareEnds(g.current())
+			if err := g.mayElect(position{1, 5}); (err == nil) != tc.votes {
+				t.Errorf("a vote for the former leader: %v", err)
+			}
+			wantErr(t, g.mayElect(position{1, 4}), ErrRefused)
+			wantErr(t, g.mayCampaign(), ErrRefused)
+		})
+	}
+}
