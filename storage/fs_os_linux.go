@@ -66,7 +66,12 @@ func (o *osFile) writeRest(part [][]byte, done int, pos int64) (int, error) {
 
 // Allocate extends the file to size, and takes its space without writing it.
 func (o *osFile) Allocate(size int64) error {
-	return os.NewSyscallError("fallocate", unix.Fallocate(o.fd, 0, 0, size))
+	have, err := o.Size()
+	if err != nil || have >= size {
+		return err
+	}
+	// Only the new part: XFS needs free space for the whole range, even where that has its blocks.
+	return os.NewSyscallError("fallocate", unix.Fallocate(o.fd, 0, have, size-have))
 }
 
 func (o *osFile) datasync() error {

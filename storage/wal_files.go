@@ -26,7 +26,7 @@ type Space interface {
 }
 
 // walFile is one of the two files of a WAL. All its blocks are written before it is used, so a sync changes no metadata
-// and a write needs no free space.
+// and a write needs no free space, unless the file system copies on write.
 type walFile struct {
 	file     File
 	seed     uint32

@@ -210,7 +210,9 @@ func deleteOnAFullDisk(t *testing.T, s *harness.Server, dir, ballast string) {
 	poll(t, s, "waiting for the node's reserve file", func() bool { _, err := os.Stat(reserve); return err == nil })
 	_ = os.Remove(ballast)
 	fill(t, ballast, free(t, dir)-512<<10) // the node needs some of it meanwhile
-	poll(t, s, "waiting for the node to delete its reserve file", func() bool { _, err := os.Stat(reserve); return err != nil })
+	poll(t, s, "waiting until the node refuses publishes", func() bool {
+		return metric(t, http.DefaultClient, s.Address(), "tidewire_disk_full") == 1
+	})
 	if err := c.DeleteStream(ctx, "gone", true); err != nil {
 		t.Fatalf("deleting a stream on a full disk: %v", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -13,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Volume is an ext4 file system on a loop device. A test can cut its power.
+// Volume is a file system on a loop device. If it is ext4, a test can cut its power.
 //
 // For a power cut the test calls the ioctl EXT4_IOC_SHUTDOWN with NOLOGFLUSH (fs/ext4/ioctl.c). From then on every call fails with EIO, and
 // neither dirty pages nor the journal in memory reach the device. After the next mount the file system has everything that was synced, and
@@ -21,6 +22,7 @@ import (
 type Volume struct {
 	t       testing.TB
 	dir     string // with the image and the mount point
+	kind    string // a key of fileSystems
 	loop    *os.File
 	mounted bool
 
@@ -37,22 +39,40 @@ const (
 	unmountTime = 60 * time.Second
 )
 
-// NewVolume makes and mounts a volume of the given size. Its image is sparse. The volume is removed after the test.
+// fileSystems has the package with mkfs for each kind of volume, and its options.
+var fileSystems = map[string]struct {
+	tools   string
+	options []string
+}{
+	// mkfs writes the inode tables and the journal now, so that no background thread writes them later.
+	"ext4": {"e2fsprogs", []string{"-F", "-L", "tidewire-test", "-m", "0",
+		"-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard", "-J", "size=4"}},
+	"xfs":   {tools: "xfsprogs"},
+	"btrfs": {tools: "btrfs-progs"},
+}
+
+// NewVolume makes and mounts an ext4 volume of the given size. Its image is sparse. The volume is removed after the test.
 //
 // The test fails unless it runs as root and has loop devices and mkfs.ext4.
 func NewVolume(t testing.TB, bytes int64) *Volume {
 	t.Helper()
+	return NewVolumeOf(t, "ext4", bytes)
+}
+
+// NewVolumeOf is NewVolume for "ext4", "xfs" or "btrfs".
+func NewVolumeOf(t testing.TB, kind string, bytes int64) *Volume {
+	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("the test mounts file systems, so it must run as root; without the tag faults it does not run")
 	}
-	if _, err := exec.LookPath("mkfs.ext4"); err != nil {
-		t.Fatal("the test needs mkfs.ext4: install the package e2fsprogs")
+	if _, err := exec.LookPath("mkfs." + kind); err != nil {
+		t.Fatalf("the test needs mkfs.%s: install the package %s", kind, fileSystems[kind].tools)
 	}
 	dir, err := os.MkdirTemp("", "volume-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &Volume{t: t, dir: dir}
+	v := &Volume{t: t, dir: dir, kind: kind}
 	t.Cleanup(func() {
 		if err := errors.Join(v.close(), v.remove()); err != nil {
 			t.Errorf("volume: %v", err)
@@ -78,11 +98,9 @@ func (v *Volume) format(bytes int64) error {
 	if err := f.Truncate(bytes); err != nil {
 		return err
 	}
-	// mkfs writes the inode tables and the journal now, so that no background thread writes them later.
-	mkfs := exec.Command("mkfs.ext4", "-q", "-F", "-L", "tidewire-test", "-m", "0",
-		"-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard", "-J", "size=4", image)
+	mkfs := exec.Command("mkfs."+v.kind, slices.Concat(fileSystems[v.kind].options, []string{"-q", image})...)
 	if out, err := mkfs.CombinedOutput(); err != nil {
-		return fmt.Errorf("mkfs.ext4: %w\n%s", err, out)
+		return fmt.Errorf("mkfs.%s: %w\n%s", v.kind, err, out)
 	}
 	if err := os.Mkdir(v.Dir(), 0o755); err != nil {
 		return err
@@ -122,7 +140,7 @@ func attachLoop(f *os.File) (*os.File, error) {
 // Mount mounts the file system. After a power cut the kernel replays the journal.
 func (v *Volume) Mount() {
 	v.t.Helper()
-	if err := unix.Mount(v.loop.Name(), v.Dir(), "ext4", unix.MS_NOATIME, ""); err != nil {
+	if err := unix.Mount(v.loop.Name(), v.Dir(), v.kind, unix.MS_NOATIME, ""); err != nil {
 		v.t.Fatalf("mount %s: %v", v.loop.Name(), err)
 	}
 	v.mounted = true

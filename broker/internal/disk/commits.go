@@ -73,7 +73,7 @@ func (d *Dir) WriteCommits(all []Commit, sync bool) error {
 	if sync {
 		return d.Replace(commitsFile, encodeCommits(all))
 	}
-	return d.overwrite(commitsFile, encodeCommits(all))
+	return d.withoutReserve().overwrite(commitsFile, encodeCommits(all))
 }
 
 // overwrite writes a file in place, and does not sync it.

@@ -148,6 +148,9 @@ func (d *Dir) ReadClock() (ClockNote, error) {
 
 // WriteClock stores a note. If the note need not be durable, a power cut may leave an older one. That can only make a start doubt more.
 func (d *Dir) WriteClock(now ClockNote, durable bool) (err error) {
+	if !durable {
+		d = d.withoutReserve()
+	}
 	f, err := d.Fs.Open(clockFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		durable = true

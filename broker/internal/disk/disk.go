@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -36,6 +37,7 @@ type Disk struct {
 	Trusted       atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
 	Space         Space
 	wasFull       bool      // the disk was almost full when lookAtDisk last ran
+	onReserve     bool      // writes had drawn on the reserve when keepReserve last ran
 	gaveAway      time.Time // when lookAtDisk last handed leaderships to other nodes
 	Stable        *raft.StableStore
 	CatalogLog    *storage.Log
@@ -84,12 +86,15 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	if dk.Stable, err = raft.OpenStableWith(dk.Data.Path("stable.db"), mended); err != nil {
+	votes, err := raftstate.OpenStable(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry)
+	if err != nil {
 		return nil, err
 	}
-	if dk.catalogStable, err = raft.OpenCatalogStableWith(dk.Data.Path("catalog.db"), mended); err != nil {
+	dk.Stable = votes.(*raft.StableStore)
+	if votes, err = raftstate.OpenCatalogStable(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry); err != nil {
 		return nil, err
 	}
+	dk.catalogStable = votes.(*raft.CatalogStable)
 	stable, err := dk.catalogStable.Group(cluster.CatalogGroup)
 	if err != nil {
 		return nil, err

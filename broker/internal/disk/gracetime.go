@@ -80,7 +80,7 @@ func (g *GraceTime) Save() {
 	}
 	b, err := json.Marshal(g.waits)
 	if err == nil {
-		err = g.data.Replace(graceFile, b)
+		err = g.data.withoutReserve().Replace(graceFile, b)
 	}
 	if err != nil && !g.saveFailed {
 		g.log.Warn("the grace times of deleted streams could not be stored for the next start", zap.Error(err))

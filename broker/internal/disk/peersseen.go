@@ -31,7 +31,9 @@ func (d *Dir) ReadPeers() (map[raft.ServerID]Stamp, error) {
 }
 
 // WritePeers stores the stamps of the other nodes, durably.
-func (d *Dir) WritePeers(seen map[raft.ServerID]Stamp) error { return d.Replace(peersFile, seal(seen)) }
+func (d *Dir) WritePeers(seen map[raft.ServerID]Stamp) error {
+	return d.withoutReserve().Replace(peersFile, seal(seen))
+}
 
 // seal encodes stamps as a line of JSON, and a line with its CRC-32 in 8 hexadecimal digits. Without the checksum, a
 // flipped bit could make a healthy node pass for an old copy.

@@ -1,60 +1,153 @@
 package disk
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
+	"sync"
+	"sync/atomic"
+	"syscall"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
-// The reserve is a file that takes a little of the disk. It is for the case that another program fills the disk. Then operators delete
-// streams to get space back, and for that the node has to write an entry of the catalog and a manifest. Before that, it must move the
-// records of the WAL to their segments, so the reserve also has the size of the WAL. The node removes the reserve when too little is free
-// for all this, and makes it again when there is plenty. The content of the file means nothing.
 const (
 	reserveFile  = "reserve"
 	reserveBytes = 8 << 20
+
+	// A write gets leastDraw bytes of the reserve, and twice as many after each further failure, up to mostDraw.
+	leastDraw = 4 << 10
+	mostDraw  = 64 << 10
+	// XFS changes a directory only if about this much is free, although it then uses next to nothing.
+	directoryDraw = 512 << 10
 )
 
-// keepReserve removes or makes the reserve, depending on the free space. Only one goroutine at a time may call it.
-func (dk *Disk) keepReserve() error {
-	d := dk.State()
-	size, wal := min(reserveBytes, d.Floor/2), dk.WAL.Stats() // a small disk has a small reserve
-	have, err := dk.Data.Fs.Size(reserveFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		have, err = 0, nil
-	}
-	switch {
-	case err != nil:
-		return err
-	case have > 0 && d.Free < min(have, cmp.Or(size, reserveBytes)+wal.Buffered):
-		dk.Log.Warn("the disk is full: the node removes the reserve, so that streams can be deleted", zap.Int64("bytes", have), zap.Int64("free", d.Free))
-		return dk.Data.Fs.Remove(reserveFile)
-	case size > 0 && have < size+wal.Bytes && !d.Full && d.Free > d.Floor+4*size+2*wal.Bytes:
-		return dk.growReserve(have, size+wal.Bytes)
-	}
-	return nil
+// reserve is a file that takes a little of the disk, for the case that another program fills it. Operators then delete
+// streams to get space back, and for that the node has to write an entry of the catalog and a manifest. Before that, it
+// must move the records of the WAL to their segments, so the reserve also has the size of the WAL.
+//
+// The other program may take whatever becomes free. So the file shrinks only when a write has failed for lack of space,
+// and only by a little. It grows again when there is plenty. Its content means nothing.
+type reserve struct {
+	fs    storage.FS            // does not draw on the reserve
+	space atomic.Pointer[Space] // is told when the disk is full; nil at first
+	drawn atomic.Bool           // since the file last grew
+
+	mu sync.Mutex // held while the file changes, and until the write that has drawn on it is done
 }
 
-// growReserve allocates blocks or writes zeros, as a file with holes takes no space.
-func (dk *Disk) growReserve(have, size int64) error {
-	f, err := dk.Data.Fs.Open(reserveFile)
+// retry calls write until it finds space or the reserve is used up. write must be repeatable. A sync is not, because
+// the kernel may have dropped its pages.
+func (r *reserve) retry(write func() error) error {
+	err := write()
+	if !r.needed(err) {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err = write() // the last draw may have left enough
+	for bytes := int64(leastDraw); lacksSpace(err) && r.drawLocked(bytes); bytes = min(2*bytes, mostDraw) {
+		err = write()
+	}
+	return err
+}
+
+// lend is retry for a change of a directory. It draws much, and at once takes back what is left.
+func (r *reserve) lend(change func() error) error {
+	err := change()
+	if !r.needed(err) {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before, _ := r.fs.Size(reserveFile) // without the file, there is nothing to draw
+	for lacksSpace(err) && r.drawLocked(directoryDraw) {
+		err = change()
+	}
+	if f, missing := r.fs.Open(reserveFile); missing == nil {
+		allocate(f, before, mostDraw)
+		allocate(f, before, leastDraw)
+		_ = f.Close() // nothing was written
+	}
+	return err
+}
+
+// needed reports whether err calls for the reserve. The node then refuses publishes, which would use it up.
+func (r *reserve) needed(err error) bool {
+	if !lacksSpace(err) {
+		return false
+	}
+	if s := r.space.Load(); s != nil {
+		s.ranOut()
+	}
+	return true
+}
+
+func lacksSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// drawLocked frees bytes of the reserve, and reports whether there were any. If the file cannot shrink, it frees all.
+func (r *reserve) drawLocked(bytes int64) bool {
+	f, err := r.fs.Open(reserveFile)
+	if err != nil {
+		return false
+	}
+	r.drawn.Store(true)
+	size, err := f.Size()
+	shrunk := err == nil && size > 0 && f.Truncate(max(size-bytes, 0)) == nil
+	_ = f.Close() // nothing was written
+	return shrunk || r.fs.Remove(reserveFile) == nil
+}
+
+// grow extends the file to size. It allocates blocks or writes zeros, as a file with holes takes no space.
+func (r *reserve) grow(size int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f, err := r.fs.Open(reserveFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = dk.Data.Fs.Create(reserveFile)
+		f, err = r.fs.Create(reserveFile)
 	}
 	if err != nil {
 		return err
 	}
-	if quick, ok := f.(interface{ Allocate(size int64) error }); ok && quick.Allocate(size) == nil {
-		have = size
+	r.drawn.Store(false)
+	allocate(f, size, mostDraw)
+	have, err := f.Size()
+	zeros := make([]byte, min(1<<20, max(size-have, 0)))
+	for ; have < size && err == nil; have += int64(len(zeros)) {
+		_, err = f.WriteAt(zeros[:min(int64(len(zeros)), size-have)], have)
 	}
-	zeros := make([]byte, min(1<<20, size-have))
-	for at := have; at < size && err == nil; at += int64(len(zeros)) {
-		_, err = f.WriteAt(zeros[:min(int64(len(zeros)), size-at)], at)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// allocate extends f toward size without writing, as far as the file system can. It works in pieces, because btrfs
+// frees an extent only as a whole.
+func allocate(f storage.File, size, piece int64) {
+	quick, ok := f.(interface{ Allocate(size int64) error })
+	for have, err := f.Size(); ok && err == nil && have < size; have += piece {
+		err = quick.Allocate(min(have+piece, size))
 	}
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, dk.Data.Fs.Remove(reserveFile))
+}
+
+// keepReserve makes the reserve whole if there is plenty of space, and logs that it is in use. Only one goroutine at a
+// time may call it.
+func (dk *Disk) keepReserve() error {
+	d, r := dk.State(), dk.Data.reserve
+	size, wal := min(reserveBytes, d.Floor/2), dk.WAL.Stats() // a small disk has a small reserve
+	have, err := r.fs.Size(reserveFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	told := dk.onReserve
+	if dk.onReserve = r.drawn.Load(); dk.onReserve && !told {
+		dk.Log.Warn("the disk is full: the node writes into its reserve, and exits when that is used up. Free space, or purge streams",
+			zap.Int64("left", have))
+	}
+	plenty := !d.Full && d.Free > d.Floor+4*size+2*wal.Bytes
+	if size > 0 && have < size+wal.Bytes && plenty {
+		return r.grow(size + wal.Bytes)
 	}
 	return nil
 }

@@ -74,6 +74,12 @@ func (s *Space) CountWrite(bytes int64) {
 	}
 }
 
+// ranOut refuses publishes until the next look at the disk, because a write has found no space.
+func (s *Space) ranOut() {
+	s.Full.Store(true)
+	env.Signal(s.look)
+}
+
 // diskObserver counts the space that logs take in advance, before publishes fill it. Hundreds of partitions may do that in one moment.
 type diskObserver struct {
 	storage.Observer
@@ -192,13 +198,14 @@ func (s *Space) state() DiskState {
 // openSpace looks at the disk for the first time.
 func (dk *Disk) openSpace() (err error) {
 	dk.Space.look = make(chan struct{}, 1)
+	dk.Data.reserve.space.Store(&dk.Space)
 	if dk.Space.identity, err = os.Stat(dk.Data.Dir); err != nil {
 		return err
 	}
 	if err := dk.lookAtDisk(); err != nil {
 		return err
 	}
-	if err := dk.keepReserve(); err != nil { // before the next steps write
+	if err := dk.keepReserve(); err != nil {
 		dk.Log.Warn("the reserve for deletions could not be made", zap.Error(err))
 	}
 	return nil

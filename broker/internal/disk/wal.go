@@ -3,7 +3,6 @@ package disk
 import (
 	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -37,9 +36,6 @@ func (d *Dir) markWAL(wal uint32) error {
 // ReplayWAL is storage.ReplayWAL for this directory.
 func (d *Dir) ReplayWAL(id uint32) (storage.Replayed, error) {
 	found, err := storage.ReplayWAL(d.Fs, id, d.markWAL)
-	if errors.Is(err, syscall.ENOSPC) && d.Fs.Remove(reserveFile) == nil && d.Fs.SyncDir(".") == nil {
-		found, err = storage.ReplayWAL(d.Fs, id, d.markWAL)
-	}
 	return found, d.AdviseOnWAL(err)
 }
 

@@ -1,0 +1,64 @@
+package disk
+
+import "github.com/tidewire/tidewire/storage"
+
+// reserveFS is a file system whose changes draw on the reserve if the disk is full. Syncs never do.
+type reserveFS struct {
+	storage.FS
+	reserve *reserve
+}
+
+// withoutReserve returns the directory for notes that the node writes again and again, and can do without.
+func (d *Dir) withoutReserve() *Dir {
+	if fsys, ok := d.Fs.(reserveFS); ok {
+		return &Dir{Dir: d.Dir, Fs: fsys.FS}
+	}
+	return d
+}
+
+func (r reserveFS) Create(name string) (f storage.File, err error) {
+	if r.reserve.lend(func() error { f, err = r.FS.Create(name); return err }) != nil {
+		return nil, err
+	}
+	return &reserveUser{f, r.reserve}, nil
+}
+
+func (r reserveFS) Open(name string) (storage.File, error) {
+	f, err := r.FS.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return &reserveUser{f, r.reserve}, nil
+}
+
+func (r reserveFS) Rename(old, new string) error {
+	return r.reserve.lend(func() error { return r.FS.Rename(old, new) })
+}
+
+func (r reserveFS) Remove(name string) error {
+	return r.reserve.lend(func() error { return r.FS.Remove(name) })
+}
+
+func (r reserveFS) MkdirAll(dir string) error {
+	return r.reserve.lend(func() error { return r.FS.MkdirAll(dir) })
+}
+
+// reserveUser is a file of a reserveFS.
+type reserveUser struct {
+	storage.File
+	reserve *reserve
+}
+
+func (f *reserveUser) WriteAt(b []byte, pos int64) (n int, err error) {
+	err = f.reserve.retry(func() error { n, err = f.File.WriteAt(b, pos); return err })
+	return n, err
+}
+
+func (f *reserveUser) WriteVAt(buffers [][]byte, pos int64) (n int, err error) {
+	err = f.reserve.retry(func() error { n, err = f.File.WriteVAt(buffers, pos); return err })
+	return n, err
+}
+
+func (f *reserveUser) Truncate(size int64) error {
+	return f.reserve.retry(func() error { return f.File.Truncate(size) })
+}

@@ -1,0 +1,51 @@
+package raft
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/tidewire/tidewire/internal/raftstate"
+)
+
+func init() {
+	raftstate.OpenStable = func(path string, repaired func(string, error), retry raftstate.Retry) (any, error) {
+		files, err := openBallots(path, withRetry(openSharedFile, retry), repaired)
+		return &StableStore{files}, err
+	}
+	raftstate.OpenCatalogStable = func(path string, repaired func(string, error), retry raftstate.Retry) (any, error) {
+		files, err := openBallots(path, withRetry(openCatalogFile, retry), repaired)
+		return &CatalogStable{files}, err
+	}
+}
+
+// retryingFile is a ballotFile that lets its owner make room on a full disk.
+type retryingFile struct {
+	ballotFile
+	retry raftstate.Retry
+}
+
+func withRetry(open func(string) (ballotFile, error), retry raftstate.Retry) func(string) (ballotFile, error) {
+	return func(path string) (ballotFile, error) {
+		f := &retryingFile{retry: retry}
+		if err := f.attempt(func() (err error) { f.ballotFile, err = open(path); return err }); err != nil {
+			return nil, err
+		}
+		return f, nil
+	}
+}
+
+func (f *retryingFile) write(ballots map[uint64][]byte) error {
+	return f.attempt(func() error { return f.ballotFile.write(ballots) })
+}
+
+// attempt lets retry repeat a transaction that bbolt has rolled back after a failed write, but never after a failed sync.
+func (f *retryingFile) attempt(transaction func() error) (err error) {
+	_ = f.retry(func() error { // err has the last result
+		err = transaction()
+		if failed, ok := errors.AsType[*fs.PathError](err); ok && (failed.Op == "write" || failed.Op == "open") {
+			return err
+		}
+		return nil
+	})
+	return err
+}
