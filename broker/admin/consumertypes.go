@@ -37,7 +37,7 @@ type ConsumerState struct {
 	Partition         uint32
 	Members           []string
 	Owner             string        // with positions
-	Stalled           time.Duration // the owner has had records for so long and finished none of them; 0: it makes progress
+	Stalled           time.Duration // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
 	Floor             uint64        // all records below it are finished
 	Above             uint64        // finished records above Floor
 	InFlight, Waiting uint64        // records of a queue
@@ -65,17 +65,19 @@ type ConsumerState struct {
 	Rejoining    bool              `json:",omitempty"`
 	PausedUntil  int64             `json:",omitempty"` // Unix ms
 	Halted       string            `json:",omitempty"`
-
-	MembersPaused bool   `json:",omitempty"` // the owner of the partition has paused it, or all workers have
-	Delayed       uint64 `json:",omitempty"`
-	NextDue       int64  `json:",omitempty"` // Unix ms
-	OldestDelay   int64  `json:",omitempty"` // ms
-	LongestDelay  int64  `json:",omitempty"` // ms
+	Delayed      uint64            `json:",omitempty"`
+	NextDue      int64             `json:",omitempty"` // Unix ms
+	OldestDelay  int64             `json:",omitempty"` // ms
+	LongestDelay int64             `json:",omitempty"` // ms
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 
 	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see unwatched
 }
+
+// MembersPaused is ConsumerState.Stalled if the owner of the partition has paused it, or all workers of a queue have.
+// Older nodes take it for 0.
+const MembersPaused time.Duration = -1
 
 // Scope returns what the consumer reads and writes.
 func (c *ConsumerState) Scope() scope.Consumer {

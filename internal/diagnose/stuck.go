@@ -14,8 +14,8 @@ import (
 // explainStuck adds a consumer whose members finish nothing in some partitions, the most idle one first.
 func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*adminv1.ConsumerPartition) {
 	p := c.MostIdle
-	if len(stuck) > 0 && !slices.ContainsFunc(stuck, func(q *adminv1.ConsumerPartition) bool { return q.Owner == p.Owner }) {
-		p = stuck[0] // the most idle partition only waits for its turn
+	if len(stuck) > 0 { // otherwise its members keep exiting
+		p = stuck[0]
 	}
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 		"Consumer %s is stuck: it has processed nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
@@ -124,13 +124,22 @@ const largestTurn = 1 << 16
 // stuckIn returns the partitions in which a consumer makes no progress, the most idle one first. Clients process a large
 // fetch of one partition before the next, so a partition may wait while its owner works off the backlog of another.
 func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartition) {
+	if c.MostIdle == nil {
+		return nil
+	}
+	all := []*adminv1.ConsumerPartition{c.MostIdle} // a list of consumers has no other
+	for _, p := range c.PartitionStates {
+		if p.Stream != c.MostIdle.Stream || p.Partition != c.MostIdle.Partition {
+			all = append(all, p)
+		}
+	}
 	round := queueRound(c)
 	busy := make(map[string]bool) // by owner; a queue has none
-	for _, p := range c.PartitionStates {
+	for _, p := range all {
 		works := p.Idle.AsDuration() < patienceFor(c) && !p.MembersPaused && (p.Owner != "" || c.Queue != nil)
 		busy[p.Owner] = busy[p.Owner] || works && (s.storedFor(p) >= patienceFor(c) || s.catchesUp(p))
 	}
-	for _, p := range c.PartitionStates {
+	for _, p := range all {
 		idle := p.Idle.AsDuration()
 		passedOver := idle >= FailureWindow && idle.Seconds()*c.Speed > largestTurn*float64(c.Partitions)
 		if c.Queue != nil {

@@ -214,14 +214,16 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
 		if g := a.groups[c.Name]; g != nil {
-			s.MembersPaused = len(g.members) > 0
+			paused := len(g.members) > 0
 			for _, m := range g.members {
-				s.Members, s.MembersPaused = append(s.Members, m.Name), s.MembersPaused && m.Paused.Load()
+				s.Members, paused = append(s.Members, m.Name), paused && m.Paused.Load()
 			}
 			if g.owner != nil {
-				s.Owner, s.MembersPaused = g.owner.Name, g.owner.Paused.Load()
+				s.Owner, paused = g.owner.Name, g.owner.Paused.Load()
 			}
-			if !g.stalled.IsZero() {
+			if paused {
+				s.Stalled = admin.MembersPaused
+			} else if !g.stalled.IsZero() {
 				s.Stalled = time.Since(g.stalled)
 			}
 			if g.queue != nil {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
@@ -33,7 +34,7 @@ type consumerSample struct {
 
 // next returns the sample that follows s. known is false if s is no sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
-	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.MembersPaused
+	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.Stalled == admin.MembersPaused
 	if finished := c.Passed(); afresh || finished != s.finished {
 		s.finished, s.moved = finished, now
 	}
