@@ -70,10 +70,17 @@ var faults = map[string]func(*trial, *machine){
 	"autopilot": (*trial).switchAutopilot,
 }
 
+// endingFaults end the process of a node.
+var endingFaults = []string{"kill", "power", "stop"}
+
 // someFaults chooses the faults of a seed. With few kinds, each comes often.
-func someFaults() []string {
-	names := namesOf(faults)
-	return append(sample(names, 2+rand.N(8)), pick("power", "blackout", "isolate"))
+func (r *trial) someFaults() []string {
+	names := r.possible(namesOf(faults))
+	names = append(sample(names, 2+rand.N(8)), pick("power", "blackout", "isolate"))
+	if r.largestValue >= largeValueBytes {
+		names = append(names, "blackout") // only this shows whether the rare large writes are synced
+	}
+	return names
 }
 
 func (r *trial) blackout(*machine) {
@@ -196,7 +203,10 @@ func (r *trial) moveReplicas(m *machine) {
 	for _, st := range n.Catalog.State().Streams {
 		for _, p := range st.Partitions {
 			if to := rand.Perm(len(r.machines)); p.Target == nil && rand.N(2) == 0 {
-				target := []uint64{uint64(to[0] + 1), uint64(to[1] + 1), uint64(to[2] + 1)}
+				var target []uint64
+				for _, i := range to[:min(max(r.replicas, int(st.Replicas)), len(to))] {
+					target = append(target, uint64(i+1))
+				}
 				moves = append(moves, cluster.Move{Group: p.Group, Target: target})
 			}
 		}

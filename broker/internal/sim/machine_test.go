@@ -37,7 +37,8 @@ type machine struct {
 	// The wall clock is ahead by skew and jump, and gains drift each second. Timers do not use it.
 	skew, jump, drift time.Duration
 
-	replace bool // start with --replace
+	staysDown bool // start does nothing
+	replace   bool // start with --replace
 	// mayExit accepts an error with which the node exits. The node then restarts, as under a service manager.
 	mayExit func(error) bool
 }
@@ -91,7 +92,7 @@ func (m *machine) repair() {
 
 // start starts the node unless it runs, and does not wait for it.
 func (m *machine) start() {
-	if m.run != nil || m.w.ctx.Err() != nil {
+	if m.run != nil || m.staysDown || m.w.ctx.Err() != nil {
 		return
 	}
 	m.w.say("start %d", m.id)

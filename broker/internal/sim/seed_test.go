@@ -19,7 +19,6 @@ import (
 // These flags replace choices of the seed.
 var (
 	flagMode   = flag.String("mode", "", "safety (faults overlap), progress (one fault lasts) or why (findings name it); default: the seed chooses")
-	flagNodes  = flag.Int("nodes", 0, "number of nodes, from 3 to 9; default: the seed chooses 3 to 5")
 	flagWork   = flag.String("work", "", "workloads, separated by commas; default: the seed chooses")
 	flagFaults = flag.String("faults", "", "faults, separated by commas; default: the seed chooses")
 	flagFor    = flag.Duration("for", 30*time.Second, "virtual time with faults")
@@ -28,6 +27,7 @@ var (
 // trial is the run of one seed.
 type trial struct {
 	*world
+	nodes   int
 	load    context.Context // writers end with it, and readers with the test
 	writers map[string]int  // how many still run, by name
 	checks  []func()        // run after the recovery
@@ -47,17 +47,21 @@ func TestSeed(t *testing.T) {
 	load, endLoad := context.WithCancel(r.ctx)
 	defer endLoad()
 	r.load = load
+	mode := chooseMode()
+	// Choices before the first start stay the same when the product changes, so the fixed seeds keep what they cover.
+	r.chooseShape(mode)
+	work, harm := r.someWorkloads(), r.someFaults()
 	r.bootRandomCluster()
-	switch mode := *flagMode; {
-	case mode == "progress", mode == "" && rand.N(5) == 0:
+	switch mode {
+	case "progress":
 		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
-	case mode == "why", mode == "" && rand.N(8) == 0:
+	case "why":
 		r.careful = true
-		r.startWorkloads()
+		r.startWorkloads(work)
 		r.checkWhy(choose(t, "faults", *flagFaults, causes, namesOf(causes)))
-	case mode == "safety", mode == "":
-		r.startWorkloads()
-		r.injectFaults(choose(t, "faults", *flagFaults, faults, someFaults()))
+	case "safety":
+		r.startWorkloads(work)
+		r.injectFaults(choose(t, "faults", *flagFaults, faults, harm))
 	default:
 		t.Fatalf("-mode %q: want safety, progress or why", mode)
 	}
@@ -65,44 +69,66 @@ func TestSeed(t *testing.T) {
 	r.checkRecovery()
 }
 
+func chooseMode() string {
+	switch n := rand.N(10); {
+	case *flagMode != "":
+		return *flagMode
+	case n < 7, *flagNodes == 1, *flagReplicas == 1:
+		return "safety"
+	case n < 9:
+		return "progress"
+	}
+	return "why"
+}
+
 func (r *trial) bootRandomCluster() {
-	nodes := pick(3, 3, 4, 5)
-	if *flagNodes != 0 {
-		nodes = *flagNodes
-	}
-	if nodes < 3 || nodes > 9 {
-		r.t.Fatalf("-nodes %d: want 3 to 9", nodes)
-	}
 	segmentBytes, objects := int64(8<<10)<<rand.N(4), r.t.TempDir()
+	if r.largestValue >= largeValueBytes {
+		segmentBytes *= 8 // a record may still be larger
+	}
 	r.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
-	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes", nodes, r.link.Delay, r.syncTime, segmentBytes)
-	r.boot(nodes)
+	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.link.Delay, r.syncTime, segmentBytes, r.shape)
+	r.boot(r.nodes)
 	for _, m := range r.machines {
 		m.skew, m.drift = plusMinus(100*time.Millisecond), plusMinus(200*time.Microsecond)
 	}
 	r.victim = pick(r.machines...)
 }
 
-func (r *trial) startWorkloads() {
-	for _, name := range choose(r.t, "work", *flagWork, workloads, someWorkloads()) {
+func (r *trial) startWorkloads(names []string) {
+	for _, name := range choose(r.t, "work", *flagWork, workloads, names) {
 		workloads[name](r)
 	}
 }
 
-// injectFaults applies one to three faults, heals them, and starts again.
+// injectFaults applies one to three faults, heals them, and starts again. In some seeds, one node stays down meanwhile.
 func (r *trial) injectFaults(names []string) {
 	pace := pick[time.Duration](1, 1, 6)
 	wait := func() {
 		time.Sleep(rand.N(pick(20*time.Millisecond, 500*time.Millisecond, 3*time.Second, 10*time.Second) / pace))
 	}
 	wait()
+	if len(r.machines) > 1 && rand.N(4) == 0 {
+		defer r.keepDown(pick(r.machines...))()
+	}
 	for end := time.Now().Add(*flagFor); time.Now().Before(end) && !r.t.Failed(); wait() {
 		for range 1 + rand.N(3) {
 			r.inject(pick(names...), pick(r.machines...))
 			wait()
 		}
+		r.heal()
+	}
+}
+
+// keepDown ends a node. It does not start until release, which also heals all faults.
+func (r *trial) keepDown(m *machine) (release func()) {
+	r.inject(pick(endingFaults...), m)
+	r.say("  it stays down")
+	m.staysDown = true
+	return func() {
+		m.staysDown = false
 		r.heal()
 	}
 }

@@ -17,9 +17,10 @@ import (
 // batchWork checks that a consumer group skips no record while its handlers fail, its members pause and leave, and an
 // operator pauses it. Members get records only between OnAssigned and OnRevoked.
 func (r *trial) batchWork() {
-	r.create(&adminv1.Stream{Name: "batches", Partitions: 2})
-	acked, seen := r.produce("batches"), ledger{}
-	var reached [2]uint64
+	partitions := r.takePartitions(2)
+	r.create(&adminv1.Stream{Name: "batches", Partitions: partitions})
+	acked, seen := r.produce("batches", partitions), ledger{}
+	reached := make([]uint64, partitions)
 	process := func(rec client.Record) {
 		if rec.Offset > reached[rec.Partition] {
 			r.fail("order", "batches/%d: offset %d before %d", rec.Partition, rec.Offset, reached[rec.Partition])
@@ -31,7 +32,7 @@ func (r *trial) batchWork() {
 	for _, manual := range []bool{false, true} {
 		c := r.connect()
 		go func() {
-			for m := (batchMember{r: r, manual: manual, calm: &calm, process: process}); m.run(c); {
+			for m := (batchMember{r: r, manual: manual, calm: &calm, process: process, owns: map[uint32]bool{}}); m.run(c); {
 			}
 		}()
 	}
@@ -68,7 +69,7 @@ type batchMember struct {
 	process func(client.Record)
 
 	group *client.Consumer
-	owns  [2]bool
+	owns  map[uint32]bool
 }
 
 var errHandler = errors.New("the handler fails")

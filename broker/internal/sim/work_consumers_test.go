@@ -15,9 +15,10 @@ import (
 
 // groupWork checks that a consumer group skips no record, not even for a while.
 func (r *trial) groupWork() {
-	r.create(&adminv1.Stream{Name: "group", Partitions: 2})
-	acked, seen := r.produce("group"), ledger{}
-	var reached [2]uint64
+	partitions := r.takePartitions(2)
+	r.create(&adminv1.Stream{Name: "group", Partitions: partitions})
+	acked, seen := r.produce("group", partitions), ledger{}
+	reached := make([]uint64, partitions)
 	process := func(rec client.Record) error {
 		if rec.Offset > reached[rec.Partition] {
 			r.fail("order", "group/%d: offset %d before %d", rec.Partition, rec.Offset, reached[rec.Partition])
@@ -37,7 +38,7 @@ func (r *trial) groupWork() {
 func (r *trial) queueWork() {
 	r.create(&adminv1.Stream{Name: "jobs", Partitions: 1})
 	r.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(time.Hour)})
-	acked, seen := r.produce("jobs"), ledger{}
+	acked, seen := r.produce("jobs", 1), ledger{}
 	for range 2 {
 		q := must(r.connect().Queue(r.ctx, "workers", "jobs",
 			client.AckWait(5*time.Second), client.MaxDeliveries(1000), client.DeadLetter("results.dead")))

@@ -39,12 +39,13 @@ func (r *trial) kafkaWork() {
 	if !r.careful { // its members share an instance id, which why has to report
 		r.kafkaFencing()
 	}
-	r.create(&adminv1.Stream{Name: "topic", Partitions: 2})
+	partitions := r.takePartitions(2)
+	r.create(&adminv1.Stream{Name: "topic", Partitions: partitions})
 	producer, member := r.connectKafka(), r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
 	acked, seen := ledger{}, ledger{}
 	r.goWriter("the Kafka producer", func() {
 		for i := 0; r.pause(200 * time.Millisecond); i++ {
-			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%keys), Value: valueOf(fmt.Sprint(i))}
+			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%(keys*int(partitions))), Value: r.value(fmt.Sprint(i))}
 			producer.Produce(r.ctx, record, func(record *kgo.Record, err error) {
 				if r.ok(err, "Kafka produce") {
 					acked.addKafka(record)
@@ -62,8 +63,10 @@ func (r *trial) kafkaWork() {
 		}
 	}()
 	r.finally(func() {
-		r.checkStored("topic", 2, acked)
+		r.checkStored("topic", partitions, acked)
 		r.awaitDelivered("topic", acked, seen)
-		r.rollUnderKafka(3)
+		if r.replicas > 1 { // otherwise a restart is an outage, and franz-go rejoins if no node accepts a connection
+			r.rollUnderKafka(3)
+		}
 	})
 }

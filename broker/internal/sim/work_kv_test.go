@@ -28,7 +28,7 @@ func (r *trial) kvWork() {
 	h := &kvHistory{r, map[string]uint64{}, map[uint64]string{}, map[uint64]string{}, map[string]bool{}}
 	first := r.connect().KV("kv")
 	for key := range keys {
-		must(first.Put(r.ctx, fmt.Sprint(key), valueOf("first")))
+		must(first.Put(r.ctx, fmt.Sprint(key), r.value("first")))
 	}
 	for who := range 3 {
 		kv := r.connect().KV("kv")
@@ -75,7 +75,7 @@ func (h *kvHistory) get(kv *client.KV, key string) (revision uint64, ok bool) {
 }
 
 func (h *kvHistory) update(kv *client.KV, key, id string, old uint64) {
-	switch revision, err := kv.Update(h.ctx, key, valueOf(id), old); {
+	switch revision, err := kv.Update(h.ctx, key, h.value(id), old); {
 	case errors.Is(err, client.ErrKeyChanged):
 		h.refused[id] = true
 		h.get(kv, key)

@@ -28,14 +28,14 @@ func (w *world) connectNATS(addresses string) jetstream.JetStream {
 func (r *trial) natsWork() {
 	all := r.addresses(natsPort, nil)
 	js := r.connectNATS(all)
-	stream := must(js.CreateStream(r.ctx, jetstream.StreamConfig{Name: "N", Subjects: []string{"n.>"}, Replicas: 3,
+	stream := must(js.CreateStream(r.ctx, jetstream.StreamConfig{Name: "N", Subjects: []string{"n.>"}, Replicas: r.replicas,
 		Retention: jetstream.WorkQueuePolicy, Duplicates: time.Hour}))
 	consumer := must(r.connectNATS(all).CreateConsumer(r.ctx, "N", jetstream.ConsumerConfig{Durable: "d", AckWait: 10 * time.Second}))
 	acked, seen := ledger{}, ledger{}
 	r.goWriter("the NATS producer", func() {
 		for r.pause(200 * time.Millisecond) {
 			id := fmt.Sprint(len(acked)) // the same again after an error
-			if a, err := js.Publish(r.ctx, "n.x", valueOf(id), jetstream.WithMsgID(id)); err == nil {
+			if a, err := js.Publish(r.ctx, "n.x", r.value(id), jetstream.WithMsgID(id)); err == nil {
 				acked[id] = place{0, a.Sequence}
 				r.counts["nats"]++
 			}

@@ -49,7 +49,7 @@ func (w *world) grpcPublisher(subject string) publisher {
 	service := logv1.NewLogServiceClient(must(grpcbalance.NewClient("tidewire:///"+w.addresses(clientPort, nil),
 		grpcOptions(w.newHost())...)))
 	return func(ctx context.Context, id string) (uint64, error) {
-		m := &logv1.Message{Subject: subject, Id: id, Value: valueOf(id)}
+		m := &logv1.Message{Subject: subject, Id: id, Value: w.value(id)}
 		answer, err := service.Produce(ctx, &logv1.ProduceRequest{Message: m})
 		return answer.GetAck().GetOffset(), err
 	}
@@ -63,7 +63,7 @@ func (w *world) httpPublisher(subject string, machines ...*machine) publisher {
 	}}
 	return func(ctx context.Context, id string) (uint64, error) {
 		url := "http://" + pick(machines...).address() + "/v1/publish/" + subject + "?id=" + id
-		request := must(http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(valueOf(id))))
+		request := must(http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(w.value(id))))
 		answer, err := transport.RoundTrip(request)
 		if err != nil {
 			return 0, err

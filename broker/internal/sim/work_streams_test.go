@@ -32,10 +32,11 @@ func (r *trial) follow(stream string) ledger {
 }
 
 func (r *trial) logWork() {
-	r.create(&adminv1.Stream{Name: "log", Partitions: 2})
-	acked, seen := r.produce("log"), r.follow("log")
+	partitions := r.takePartitions(2)
+	r.create(&adminv1.Stream{Name: "log", Partitions: partitions})
+	acked, seen := r.produce("log", partitions), r.follow("log")
 	r.finally(func() {
-		r.checkStored("log", 2, acked)
+		r.checkStored("log", partitions, acked)
 		r.awaitDelivered("log", acked, seen)
 	})
 }
@@ -43,7 +44,7 @@ func (r *trial) logWork() {
 // growWork adds partitions while a producer and a subscription run.
 func (r *trial) growWork() {
 	r.create(&adminv1.Stream{Name: "grow", Partitions: 1})
-	acked, seen, partitions := r.produce("grow"), r.follow("grow"), uint32(1)
+	acked, seen, partitions := r.produce("grow", 1), r.follow("grow"), uint32(1)
 	grow := func(ctx context.Context, c *grpc.ClientConn) error {
 		request := &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "grow", Partitions: partitions}}
 		_, err := adminv1.NewStreamServiceClient(c).UpdateStream(ctx, request)
@@ -70,7 +71,7 @@ func (r *trial) ttlWork() {
 	r.goWriter("the producer of ttl", func() {
 		for i := 0; r.pause(200 * time.Millisecond); i++ {
 			id, ttl := fmt.Sprint(i), pick(0, time.Second, time.Hour)
-			ack, err := c.Publish(r.ctx, client.Message{Subject: "ttl", Value: valueOf(id), TTL: ttl})
+			ack, err := c.Publish(r.ctx, client.Message{Subject: "ttl", Value: r.value(id), TTL: ttl})
 			if r.ok(err, "publish to ttl") && ttl != time.Second {
 				staying[id] = place{0, ack.Offset}
 				r.counts["acks"]++
@@ -92,7 +93,7 @@ func (r *trial) ttlWork() {
 func (r *trial) retentionWork() {
 	const keep = 30
 	r.create(&adminv1.Stream{Name: "ring", Partitions: 1, Retention: &adminv1.Retention{MaxRecords: keep}})
-	acked := r.produce("ring")
+	acked := r.produce("ring", 1)
 	r.finally(func() {
 		end := uint64(len(acked))
 		maps.DeleteFunc(acked, func(_ string, at place) bool { return at.offset+keep < end })
@@ -103,43 +104,8 @@ func (r *trial) retentionWork() {
 // tierWork moves records to object storage. All must stay readable.
 func (r *trial) tierWork() {
 	r.create(&adminv1.Stream{Name: "tier", Partitions: 1, Tiering: &adminv1.Tiering{After: durationpb.New(2 * time.Second)}})
-	acked := r.produce("tier")
+	acked := r.produce("tier", 1)
 	r.finally(func() { r.checkStored("tier", 1, acked) })
-}
-
-// eraseWork erases key 0 again and again. All other keys must stay, and each erasure must end.
-func (r *trial) eraseWork() {
-	r.create(&adminv1.Stream{Name: "people", Partitions: 1})
-	acked, erasedBelow := r.produce("people"), uint64(0)
-	erase := func(ctx context.Context, c *grpc.ClientConn) error {
-		_, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
-			Name: "people", Key: []byte("0"), Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
-		return err
-	}
-	ended := func(ctx context.Context, c *grpc.ClientConn) error {
-		left, err := adminv1.NewStreamServiceClient(c).ListErasures(ctx, &adminv1.ListErasuresRequest{Name: "people"})
-		if len(left.GetErasures()) > 0 {
-			return fmt.Errorf("not ended: %v", left)
-		}
-		return err
-	}
-	r.goWriter("the erasures", func() {
-		for r.pause(10 * time.Second) {
-			if end := uint64(len(acked)); r.admin(pick(r.machines...), erase) == nil {
-				erasedBelow = end
-				r.counts["erasures"]++
-			}
-		}
-	})
-	r.finally(func() {
-		maps.DeleteFunc(acked, func(_ string, at place) bool { return at.offset%keys == 0 })
-		for _, at := range r.checkStored("people", 1, acked) {
-			if at.offset%keys == 0 && at.offset < erasedBelow {
-				r.fail("leaked", "offset %d is readable after an erasure below %d", at.offset, erasedBelow)
-			}
-		}
-		r.await("erasure", patience, func() error { return r.admin(r.machines[0], ended) })
-	})
 }
 
 // streamsWork creates streams, uses them at once from another client, and deletes them.
@@ -148,12 +114,12 @@ func (r *trial) streamsWork() {
 	r.goWriter("the new streams", func() {
 		for i := 0; r.pause(3 * time.Second); i++ {
 			name := fmt.Sprint("short", i)
-			_, err := c.CreateStream(r.ctx, client.StreamConfig{Name: name, Replicas: 3})
+			_, err := c.CreateStream(r.ctx, client.StreamConfig{Name: name, Replicas: r.replicas})
 			if r.say("  create %s: %v", name, err); err != nil {
 				continue
 			}
 			r.counts["streams"]++
-			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: valueOf(name)})
+			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: r.value(name)})
 			if r.pause(time.Second); r.ok(err, "publish to "+name) && !r.read(c, name, 1).has(name) && !r.t.Failed() {
 				r.fail("lost", "the record of %s", name)
 			}

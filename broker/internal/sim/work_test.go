@@ -34,7 +34,12 @@ var workloads = map[string]func(*trial){
 }
 
 // someWorkloads chooses the workloads of a seed.
-func someWorkloads() []string { return sample(namesOf(workloads), 1+rand.N(3)) }
+func (r *trial) someWorkloads() []string {
+	if r.manyPartitions > 0 { // they take the CPU time of several workloads
+		return []string{pick("log", "group", "batches", "kafka")}
+	}
+	return sample(r.possible(namesOf(workloads)), 1+rand.N(3))
+}
 
 // place is where a record is.
 type place struct {
@@ -46,7 +51,9 @@ type place struct {
 type ledger map[string]place
 
 // valueOf returns a record value of a random size that starts with the id.
-func valueOf(id string) []byte { return []byte(id + " " + strings.Repeat("x", rand.N(400))) }
+func valueOf(id string) []byte {
+	return []byte(id + " " + strings.Repeat("x", rand.N(smallValueBytes)))
+}
 
 // idOf returns the id of a value. A corrupt value has an id that no record was published with.
 func idOf(value []byte) string { return strings.TrimSuffix(strings.TrimRight(string(value), "x"), " ") }
@@ -69,21 +76,21 @@ func (l ledger) covers(want ledger) error {
 	return nil
 }
 
-// keys is the number of keys that produce uses in turn.
+// keys is the number of keys that produce uses in turn, for each partition.
 const keys = 7
 
 // produce publishes bursts of records, and returns those that were acked so far. No publish may fail, and the acks of a
 // partition have consecutive offsets. A second client checks that a linearizable read sees each acked record.
-func (r *trial) produce(stream string) (acked ledger) {
+func (r *trial) produce(stream string, partitions uint32) (acked ledger) {
 	acked, ends, c := ledger{}, map[uint32]uint64{}, r.connect()
 	publish := func(number int) error {
-		id := fmt.Sprint(number)
-		m := client.Message{Subject: stream, Key: fmt.Append(nil, number%keys), Value: valueOf(id)}
+		id := fmt.Sprint(stream, "#", number)
+		m := client.Message{Subject: stream, Key: fmt.Append(nil, number%(keys*int(partitions))), Value: r.value(id)}
 		return c.PublishAsync(r.ctx, m, func(a client.Ack, err error) {
 			if !r.ok(err, "publish to "+stream) {
 				return
 			}
-			if a.Offset != ends[a.Partition] || a.Quorum < 2 {
+			if a.Offset != ends[a.Partition] || int(a.Quorum) <= r.replicas/2 {
 				r.fail("ack", "%s: %+v, want offset %d on a majority", stream, a, ends[a.Partition])
 			}
 			ends[a.Partition], acked[id] = a.Offset+1, place{a.Partition, a.Offset}

@@ -46,12 +46,13 @@ type world struct {
 	link      Link
 	syncTime  time.Duration
 	configure func(*machine, *env.Config) // changes the settings of each start; may be nil
+	shape
 }
 
 // newWorld returns a world without machines.
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, ctx: t.Context(), began: time.Now(), net: NewNetwork(), failures: map[string]int{},
-		link: LAN, syncTime: time.Millisecond}
+		link: LAN, syncTime: time.Millisecond, shape: usualShape}
 	w.net.Print = *printWrites
 	w.newHost()
 	t.Cleanup(func() {
@@ -82,7 +83,7 @@ func (w *world) boot(count int) {
 	w.await("start", patience, w.settled)
 }
 
-// heal ends all faults, and starts the nodes that are down.
+// heal ends all faults, and starts the nodes that are down, except one that has to stay down.
 func (w *world) heal() {
 	w.say("heal")
 	if w.net.Heal(); w.keepCut != nil {
@@ -193,11 +194,11 @@ func (w *world) admin(m *machine, call func(context.Context, *grpc.ClientConn) e
 	return call(ctx, conn)
 }
 
-// create creates a stream, and waits until its partitions have leaders. It has up to three replicas by default.
+// create creates a stream, and waits until its partitions have leaders. By default, the shape gives its replicas.
 func (w *world) create(s *adminv1.Stream) {
 	w.t.Helper()
 	if s.Replicas == 0 {
-		s.Replicas = uint32(min(3, len(w.machines)))
+		s.Replicas = uint32(min(w.replicas, len(w.machines)))
 	}
 	err := w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
 		_, err := adminv1.NewStreamServiceClient(c).CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: s})

@@ -18,7 +18,9 @@ var planted = []struct {
 	args    string
 }{
 	// With other faults and workloads, a node or a client nearly always reports the loss before the checks can find it.
-	{"no-fsync", regexp.MustCompile(`\[(lost|ack)\].*`), "-mode safety -nodes 3 -work kv -faults blackout -for 90s"},
+	{"no-fsync", regexp.MustCompile(`\[(lost|ack)\].*`), "-mode safety -nodes 3 -replicas 3 -work kv -faults blackout -for 90s"},
+	{"no-fsync-of-large-writes", regexp.MustCompile(`\[(lost|ack)\].*`), "-mode safety -work kv -faults blackout -for 90s"},
+	{"erased-bytes-in-wal", regexp.MustCompile(`\[remains\] wal/.*`), "-mode safety -work erase"},
 	{"ack-before-commit", regexp.MustCompile(`\[(lost|ack)\].*`), ""},
 	{"read-without-confirm", regexp.MustCompile(`\[stale\].*`), ""},
 }
@@ -31,8 +33,10 @@ var plantedEdits = []edit{
 	{file: "storage/planted_sync.go",
 		new: "package storage\n" + `func (l *Log) noSync() bool { return Planted == "no-fsync" && l.cfg.WAL != nil && l.tail.offset > 0 }`},
 	{file: "storage/append.go", old: "if err := l.cfg.Syncs.sync(s.file); err != nil {\n\t\treturn 0,",
-		new: "if l.noSync() {} else if err := l.cfg.Syncs.sync(s.file); err != nil {\nreturn 0,"},
+		new: "if l.noSync() || Planted == `no-fsync-of-large-writes` && end-pos >= smallWrite {} " +
+			"else if err := l.cfg.Syncs.sync(s.file); err != nil {\nreturn 0,"},
 	{file: "storage/wal_buffer.go", old: "return l.cfg.WAL.running() &&", new: "return !l.noSync() && l.cfg.WAL.running() &&"},
+	atStart("storage/wal_checkpoint.go", "(w *WAL) Erase() error", `if Planted == "erased-bytes-in-wal" { return w.Checkpoint() }`),
 	// The leader acks the batches of an entry when it gives the entry to Raft.
 	atStart("raft/partition_flight.go", "(p *Partition) submitLocked(o *outgoing) bool",
 		`if storage.Planted == "ack-before-commit" && o.futures == 0 { p.ackEarlyLocked(o) }`),

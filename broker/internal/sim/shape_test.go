@@ -1,0 +1,81 @@
+//go:build sim
+
+package sim
+
+import (
+	"cmp"
+	"flag"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// These flags replace choices of the seed.
+var (
+	flagNodes      = flag.Int("nodes", 0, "number of nodes: 1, or 3 to 9; default: the seed chooses up to 5")
+	flagReplicas   = flag.Int("replicas", 0, "replication factor: 1, 3 or 5; default: the seed chooses")
+	flagPartitions = flag.Uint("partitions", 0, "partitions of the first workload that has several; default: the seed chooses")
+	flagBytes      = flag.Uint("bytes", 0, "size of the largest records; default: the seed chooses")
+)
+
+// shape is the size of the streams and their records.
+type shape struct {
+	replicas       int    // of a stream that does not set them
+	manyPartitions uint32 // for one stream; 0: it has as few as the others
+	largestValue   int
+}
+
+const (
+	smallValueBytes = 400
+	// A write of half that size bypasses the write-ahead log.
+	largeValueBytes = 128 << 10
+)
+
+var usualShape = shape{replicas: 3, largestValue: smallValueBytes}
+
+// chooseShape sets the shape and the number of nodes. Only safety is promised with one replica.
+func (r *trial) chooseShape(mode string) {
+	fits := func(replicas, nodes int) bool {
+		asked := cmp.Or(*flagReplicas, replicas) == replicas
+		return asked && replicas <= nodes && nodes <= 9 && nodes != 2 && (replicas > 1 || mode == "safety")
+	}
+	var choices [][2]int
+	for _, c := range [][2]int{{3, 3}, {1, 1}, {1, 3}, {3, 3}, {3, 3}, {3, 3}, {3, 4}, {3, 4}, {3, 5}, {5, 5}} {
+		if c[1] = cmp.Or(*flagNodes, c[1]); fits(c[0], c[1]) {
+			choices = append(choices, c)
+		}
+	}
+	if len(choices) == 0 {
+		r.t.Fatalf("-nodes %d -replicas %d: want 1 or 3 to 9 nodes, and 1, 3 or 5 replicas that fit on them; "+
+			"one replica needs -mode safety", *flagNodes, *flagReplicas)
+	}
+	chosen := pick(choices...)
+	r.shape = shape{
+		replicas:       chosen[0],
+		manyPartitions: cmp.Or(uint32(*flagPartitions), pick[uint32](0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12, 24)),
+		largestValue:   cmp.Or(int(*flagBytes), pick(smallValueBytes, smallValueBytes, 8<<10, largeValueBytes)),
+	}
+	r.nodes = chosen[1]
+}
+
+// takePartitions returns the number of partitions for a new stream. Only the first gets many, which saves CPU time.
+func (s *shape) takePartitions(few uint32) (n uint32) {
+	n, s.manyPartitions = cmp.Or(s.manyPartitions, few), 0
+	return n
+}
+
+// value is valueOf, but some values have at least half of the largest size.
+func (s *shape) value(id string) []byte {
+	if s.largestValue <= smallValueBytes || rand.N(12) > 0 {
+		return valueOf(id)
+	}
+	return []byte(id + " " + strings.Repeat("x", s.largestValue-rand.N(s.largestValue/2)))
+}
+
+// possible removes the faults and workloads that this cluster is too small for.
+func (r *trial) possible(names []string) []string {
+	needReplicas, needNodes := []string{"wipe", "flip", "badwal", "oldcopy"}, []string{"oneway", "recover"}
+	return slices.DeleteFunc(names, func(name string) bool {
+		return r.replicas == 1 && slices.Contains(needReplicas, name) || r.nodes == 1 && slices.Contains(needNodes, name)
+	})
+}
