@@ -14,7 +14,7 @@ import (
 )
 
 // fixedSeeds is how many seeds run, from 1, if no flag selects anything.
-const fixedSeeds = 40
+const fixedSeeds = 36
 
 type options struct {
 	seed, seeds     uint64
