@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
 # Build the container image and run it: read-only, not as root, alone and as a cluster. Needs root, buildah, podman, runc, netavark,
 # aardvark-dns, podman-compose and ss. 2 minutes.
+#
+# The containers run under deploy/tools/contain, because their network would change the host's sysctls and firewall.
 set -euo pipefail
 cd "$(dirname "$0")"
 [ "$(id -u)" = 0 ] || { echo "run this as root" >&2; exit 69; }
 for tool in buildah podman runc podman-compose ss; do
 	command -v $tool >/dev/null || { echo "$tool is missing: install Debian's packages buildah podman runc netavark aardvark-dns conmon podman-compose iproute2" >&2; exit 69; }
 done
-dir=$(mktemp -d /tmp/tw-image.XXXX)
-mkdir "$dir/nets"
+dir=${TW_IMAGE_DIR:-$(mktemp -d /tmp/tw-image.XXXX)}
+mkdir -p "$dir/nets"
 cat >"$dir/containers.conf" <<-END
 	[engine]
 	cgroup_manager = "cgroupfs"
@@ -16,6 +18,7 @@ cat >"$dir/containers.conf" <<-END
 	events_logger = "file"
 	[containers]
 	default_ulimits = ["nofile=20000:20000", "nproc=32768:32768"]
+	pids_limit = 0
 	log_driver = "k8s-file"
 	[network]
 	network_backend = "netavark"
@@ -30,13 +33,6 @@ END
 export CONTAINERS_CONF=$dir/containers.conf CONTAINERS_STORAGE_CONF=$dir/storage.conf
 # podman-compose takes the name of the network and of the containers from this.
 export COMPOSE_PROJECT_NAME=${dir##*/}
-cleanup() {
-	podman-compose --file compose.yaml down --volumes >/dev/null 2>&1 || true
-	podman rm --all --force --time 5 >/dev/null 2>&1 || true
-	podman network prune --force >/dev/null 2>&1 || true
-	rm -rf --one-file-system "$dir"
-}
-trap cleanup EXIT
 step() { echo "== $*"; }
 fail() { echo "$*" >&2; podman ps --all >&2; exit 1; }
 await() { # await SECONDS COMMAND...
@@ -48,12 +44,20 @@ await() { # await SECONDS COMMAND...
 	done
 }
 
-step "build the image twice"
 arch=$(go env GOARCH)
-for run in 1 2; do
-	(cd ../packages && go run . -commit v0.9.0 -platforms "linux/$arch" -only image -out "$dir/release$run") >"$dir/log" 2>&1 || { cat "$dir/log"; exit 1; }
-done
-cmp "$dir"/release1/*_image.tar "$dir"/release2/*_image.tar || fail "the same source gave two images"
+if [ -z "${TW_IMAGE_DIR:-}" ]; then
+	trap 'rm -rf --one-file-system "$dir"' EXIT
+	step "build the image twice"
+	for run in 1 2; do
+		(cd ../packages && go run . -commit v0.9.0 -platforms "linux/$arch" -only image -out "$dir/release$run") >"$dir/log" 2>&1 || { cat "$dir/log"; exit 1; }
+	done
+	cmp "$dir"/release1/*_image.tar "$dir"/release2/*_image.tar || { echo "the same source gave two images" >&2; exit 1; }
+	TW_IMAGE_DIR=$dir TMPDIR=$dir ../tools/contain ./test.sh
+	exit
+fi
+
+../tools/contain --check
+ip link set lo up
 image=$(podman pull --quiet "oci-archive:$dir/release1/tidewire_0.9.0_image.tar") # as docs/guides/packages.md does
 podman image exists localhost/tidewire:0.9.0 || fail "the image has another name"
 podman tag "$image" localhost/tidewire:test
@@ -66,6 +70,7 @@ await 20 podman exec one tidewire health --quiet
 podman exec one tidewire stream create orders --subject 'orders.>' >/dev/null
 podman exec one tidewire pub orders.new 'one espresso'
 podman stop --time 30 one >/dev/null
+await 20 sh -c '! podman container exists one' # --rm works in the background
 "${run[@]}" --detach --name one --volume one:/var/lib/tidewire localhost/tidewire:test >/dev/null
 await 20 podman exec one tidewire health --quiet
 [ "$(podman exec one tidewire sub 'orders.>' --from first --count 1)" = "one espresso" ] || fail "the record is lost"
