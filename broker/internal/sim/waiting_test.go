@@ -75,7 +75,7 @@ func TestNoWaitForADeposedLeader(t *testing.T) {
 
 // fill returns when the node knows that its disk is full.
 func (w *world) fill(m *machine) {
-	// The part of the reserve for the WAL is larger than minFree, so its removal would end the fault.
+	// The part of the reserve for the WAL is larger than minFree, so freeing it could end the fault.
 	m.disk.Files().WriteFile("reserve", make([]byte, minFree/2))
 	m.disk.Fill(minFree / 2)
 	w.await("full", patience, func() error {

@@ -199,7 +199,7 @@ func TestFullDiskWithRecordsInTheWAL(t *testing.T) {
 			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: fmt.Append(nil, i), Value: make([]byte, 20<<10)}))
 		}
 		if m.disk.Fill(0); crash {
-			m.disk.Fill(minFree) // the start sees no reason to remove the reserve
+			m.disk.Fill(minFree)
 			m.kill()
 			m.start()
 		}
