@@ -20,7 +20,8 @@ var planted = []struct {
 	// With other faults and workloads, a node or a client nearly always reports the loss before the checks can find it.
 	{"no-fsync", regexp.MustCompile(`\[(lost|ack)\].*`), "-mode safety -nodes 3 -replicas 3 -work kv -faults blackout -for 90s"},
 	// Later small writes reveal the loss, so the nodes usually report it. Power cuts alone must cause none.
-	{"no-fsync-of-large-writes", regexp.MustCompile(`\[(lost|ack)\].*|DATA_LOSS.*`), "-mode safety -work log -faults blackout"},
+	{"no-fsync-of-large-writes", regexp.MustCompile(`\[(lost|ack)\].*|DATA_LOSS.*`),
+		"-mode safety -work log -faults blackout -bytes 131072 -partitions 2"},
 	{"erased-bytes-in-wal", regexp.MustCompile(`\[remains\] wal/.*`), "-mode safety -work erase"},
 	{"ack-before-commit", regexp.MustCompile(`\[(lost|ack)\].*`), ""},
 	{"read-without-confirm", regexp.MustCompile(`\[stale\].*`), ""},
