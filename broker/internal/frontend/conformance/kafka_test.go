@@ -33,7 +33,7 @@ var kafkaDoor = &adapter[*kafkaClient]{
 		lacks: map[operation]string{restore: "a client cannot choose offsets", newest: "a client reads by offset only",
 			erase: "a client can delete only the oldest records"},
 		beside: map[string]string{
-			"they concern the connection, and no stream": "ApiVersions SASLHandshake SASLAuthenticate InitProducerID",
+			"they concern the connection, and no stream": "ApiVersions DescribeCluster SASLHandshake SASLAuthenticate InitProducerID",
 			"they describe, and return no record":        "DescribeConfigs DescribeLogDirs ListGroups DescribeGroups",
 		},
 	},
@@ -72,7 +72,8 @@ var kafkaDoor = &adapter[*kafkaClient]{
 				func(r *kmsg.CreatePartitionsResponse) int16 { return r.Topics[0].ErrorCode }))
 		}},
 		{route{deleteStream, "DeleteTopics", "DeleteTopics"}, func(k *kafkaClient, c *cell) ([]string, error) {
-			return failure(ask(k, c, k.home, &kmsg.DeleteTopicsRequest{TimeoutMillis: kafkaPatience, TopicNames: []string{c.name}},
+			return failure(ask(k, c, k.home, &kmsg.DeleteTopicsRequest{TimeoutMillis: kafkaPatience, TopicNames: []string{c.name},
+				Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &c.name}}},
 				func(r *kmsg.DeleteTopicsResponse) int16 { return r.Topics[0].ErrorCode }))
 		}},
 		{route{purge, "DeleteRecords", "DeleteRecords"}, func(k *kafkaClient, c *cell) ([]string, error) {
