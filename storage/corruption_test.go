@@ -385,3 +385,31 @@ func TestStrangeFilesStay(t *testing.T) {
 		t.Error("no manifest")
 	}
 }
+
+// A replay of the WAL marks a segment as torn by an odd length. A replica must not doubt again at each later start.
+func TestOddLengthIsTornOnce(t *testing.T) {
+	for _, reused := range []bool{false, true} {
+		v, fsys, torn := newSampleLog(t, true, reused), crashfs.New(), 0
+		if err := fsys.MkdirAll(v.cfg.Dir); err != nil {
+			t.Fatal(err)
+		}
+		active := v.extents[len(v.extents)-1].File
+		v.files[active] = append(v.files[active], make([]byte, 1<<20+1)...)
+		for name, data := range v.files {
+			fsys.WriteFile(name, data)
+		}
+		v.cfg.FS, v.cfg.Torn = fsys, func() error { torn++; return nil }
+		for range 2 {
+			l, err := storage.Open(v.cfg)
+			if err == nil {
+				err = l.Close()
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if torn != 1 {
+			t.Errorf("recycled %t: %d starts find a torn write, want 1", reused, torn)
+		}
+	}
+}

@@ -372,6 +372,11 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 	if err := l.zero(s, roundUp(max(s.ready, f.end.position), indexBlock)); err != nil {
 		return err
 	}
+	if odd := size % indexBlock; odd != 0 && size > s.ready { // a recycled file; the next start would take it for torn again
+		if err := s.file.Truncate(size - odd); err != nil {
+			return err
+		}
+	}
 	return l.cfg.Syncs.sync(s.file)
 }
 
