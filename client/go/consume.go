@@ -33,7 +33,8 @@ type position struct {
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position
 	seenTime int64
-	edited   bool // the application may have passed matching records since that run
+	checksum uint32 // with edited: as it was saved
+	edited   bool   // the application may have passed matching records since that run
 }
 
 func (p *positions) get(key partitionKey) *position {

@@ -38,8 +38,15 @@ type Position struct {
 // checkable reports whether the position has more than an offset.
 func (p Position) checkable() bool { return p.SeenTime != 0 || p.StreamCreated != 0 }
 
+// hadSeen is the bit of a Checksum which says that the position had a SeenTime.
+const hadSeen = 1
+
 func (p Position) checksum(filter string) uint32 {
-	return crc32.ChecksumIEEE(binary.LittleEndian.AppendUint64([]byte(filter), p.Offset))
+	sum := crc32.ChecksumIEEE(binary.LittleEndian.AppendUint64([]byte(filter), p.Offset)) &^ hadSeen
+	if p.SeenTime != 0 {
+		sum |= hadSeen
+	}
+	return sum
 }
 
 // FirstUnread checks a saved offset of a partition against a restore from an older copy. The application has had all
@@ -140,13 +147,14 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 // times returns the times after which no matching record before p may have been stored, the most exact one first.
 // created is that of the stream as it is now.
 func (p *Position) times(filter string, created int64, seen seenState) (valid []int64) {
-	// An application that has moved the offset or widened its filter has passed records on purpose.
-	mayBeEdited := p.Checksum != p.checksum(filter)
-	if p.SeenTime == 0 && p.Checksum != 0 && mayBeEdited { // as after ErrOtherRecords
+	if p.SeenTime == 0 && p.Checksum&hadSeen != 0 { // the application has cleared it, as after ErrOtherRecords
 		return nil
 	}
+	// An application that has moved the offset or changed its filter has passed records on purpose. Without a checksum,
+	// only its last record can show that.
+	edited := p.Checksum != p.checksum(filter) && (p.Checksum != 0 || seen == seenSame)
 	otherCopy := p.StreamCreated != created && (p.StreamCreated != 0 || created > p.SeenTime)
-	onPurpose := mayBeEdited && seen == seenSame && !otherCopy
+	onPurpose := edited && !otherCopy && seen != seenOther
 	if p.SeenTime != 0 && !onPurpose {
 		valid = append(valid, p.SeenTime)
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -25,7 +26,9 @@ func (p *position) public(filter string) Position {
 	if p.seen < out.Offset { // the iteration may be about to deliver the next record
 		out.Seen, out.SeenTime = p.seen, p.seenTime
 	}
-	if out.checkable() && !p.edited {
+	if p.edited {
+		out.Checksum = p.checksum
+	} else if out.checkable() {
 		out.Checksum = out.checksum(filter)
 	}
 	return out
@@ -131,6 +134,7 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		listed[partitionKey{p.StreamID, p.Partition}] = true
 	}
 	in := make([]*stream, len(saved)) // nil: not checked
+	errs := make([]error, len(saved))
 	err = inParallel(ctx, len(saved), func(ctx context.Context, i int) error {
 		p := &saved[i]
 		st := streams[p.Stream]
@@ -141,9 +145,12 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		if errors.Is(err, ErrUnknownStream) || errors.Is(err, ErrUnknownPartition) {
 			return nil
 		}
-		in[i] = st
+		in[i], errs[i] = st, err
 		return err
 	})
+	if named := cmp.Or(errs...); named != nil && ctx.Err() != nil { // it names a partition that does not answer
+		return named
+	}
 	if err != nil {
 		return err
 	}
@@ -151,7 +158,7 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		pos := s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
 		pos.created.Store(p.StreamCreated)
 		pos.seen, pos.seenTime, pos.edited = p.Seen, p.SeenTime, p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
-		pos.unchecked = p.checkable() && in[i] == nil
+		pos.checksum, pos.unchecked = p.Checksum, p.checkable() && in[i] == nil
 		if st := in[i]; st != nil && st.id != p.StreamID {
 			s.successors = append(s.successors, partitionKey{st.id, p.Partition})
 		}

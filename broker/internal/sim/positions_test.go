@@ -218,8 +218,10 @@ func TestSavedPositionWithoutARecord(t *testing.T) {
 	saved := must(c.Subscribe(w.ctx, "a.eu")).Positions()
 	restore()
 	w.publishRegions(w.connect(), "eu2 eu3")
-	if _, err := c.Subscribe(w.ctx, "a.eu", client.FromPositions(saved)); !errors.Is(err, client.ErrOtherRecords) {
-		t.Errorf("got %v, want ErrOtherRecords", err)
+	for ; saved[0].Offset <= 3; saved[0].Offset++ {
+		if _, err := c.Subscribe(w.ctx, "a.eu", client.FromPositions(saved)); !errors.Is(err, client.ErrOtherRecords) {
+			t.Errorf("at offset %d: got %v, want ErrOtherRecords", saved[0].Offset, err)
+		}
 	}
 }
 
@@ -262,6 +264,7 @@ func TestSavedPositionThatWasMovedOnPurpose(t *testing.T) {
 		if saved = s.Positions(); must(w.nextOffset(s)) != 2 {
 			t.Error("the subscription does not continue at offset 2")
 		}
+		w.eraseKey("eu0", "value of eu0")
 	}
 }
 
