@@ -150,7 +150,7 @@ func (p *consumerPart) stopLocked() {
 	}
 }
 
-func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, error) {
+func (p *consumerPart) records(s *memberSession, f wire.Frame) (*delivered, error) {
 	d := new(delivered)
 	var err error
 	if d.runs, err = d.header.Decode(f.Body); err != nil {
@@ -159,6 +159,7 @@ func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, erro
 	if !p.owned || p.recalled {
 		return nil, protocolError("RECORDS of a partition that the member does not have")
 	}
+	s.noteRunsLocked(d)
 	p.received = max(p.received, d.header.Next)
 	if next, _ := p.progressLocked(); d.header.Next <= next { // the application got them on an earlier session
 		return nil, nil

@@ -69,34 +69,7 @@ func (d Delivery) answer(c wire.Consumed) {
 	case live:
 		p.sendLocked(c)
 	default:
-		if p.lostLocked(answerOf(c)); c.Outcome == wire.OutcomeDone {
-			p.sendAgainLocked()
-		}
-	}
-}
-
-// answer is what a CONSUMED says about records.
-type answer struct {
-	span
-	outcome wire.Outcome
-}
-
-func answerOf(c wire.Consumed) answer { return answer{span{c.Offset, c.Offset + c.Count}, c.Outcome} }
-
-// lostLocked notes an answer whose session has ended. Nobody knows whether it is stored.
-func (p *queuePart) lostLocked(a answer) {
-	switch a.outcome {
-	case wire.OutcomeDone:
-		p.again.add(a.span)
-		fallthrough
-	case wire.OutcomeReject, wire.OutcomeRetry:
-		p.lateLocked(a, int(a.end-a.start))
-	}
-}
-
-// lateLocked notes answers that may not be stored, for Flush and Close.
-func (p *queuePart) lateLocked(a answer, count int) {
-	if p.q.late += count; a.outcome == wire.OutcomeDone || a.outcome == wire.OutcomeReject {
-		p.unconfirmed = max(p.unconfirmed, a.end)
+		p.lostLocked(d.session, answerOf(c))
+		p.sendAgainLocked(span{d.Offset, d.Offset + 1})
 	}
 }

@@ -23,6 +23,7 @@ type memberPart struct {
 	gone    bool      // the partition does not exist any more
 	join    wire.Join // of the next CONSUME
 	floor   uint64    // the committed offset, as a leader has last told it
+	valid   uint64    // all records below floor were stored by this time, Unix ms
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
 	// while it is above floor.
 	unconfirmed uint64
@@ -52,7 +53,7 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 	if p.join != wire.JoinDeclare {
 		q.Config, q.Keep = m.stored, m.stored.Unset()
 		if features&wire.FeatureRejoin != 0 {
-			q.Join, q.Committed = p.join, p.floor
+			q.Join, q.Committed, q.Time = p.join, p.floor, p.valid
 		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
 			q.Config, q.Keep = wire.ConsumerConfig{}, new(wire.ConsumerConfig).Unset()
 		}

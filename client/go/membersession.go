@@ -26,6 +26,8 @@ type memberSession struct {
 	sent       uint64 // how many CONSUMED were sent
 	answered   uint64 // how many of them were settled
 	frames     uint64 // how many frames with records have arrived
+	newest     int64  // when the newest of their records was stored, Unix ms
+	end        uint64 // the offset after that record
 	polls      uint64 // the number of the last POLL that was sent
 	polled     uint64 // and of the last one that was answered
 	gauge      link.Gauge
@@ -136,7 +138,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := stored.Decode(f.Body); err != nil || !s.live {
 			return err
 		}
-		m.stored, s.p.floor = stored.Config, stored.Committed
+		m.stored, s.p.floor, s.p.valid = stored.Config, stored.Committed, stored.Time
 		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled
@@ -186,6 +188,18 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 	d.session, d.buf, d.body, d.size, d.arrived = s, own, f.Body, size, time.Now()
 	s.p.m.addLocked(*d)
 	return nil
+}
+
+// noteRunsLocked notes how far the records of a frame reach. The iteration reports runs that do not decode.
+func (s *memberSession) noteRunsLocked(d *delivered) {
+	for rest := d.runs; len(rest) > 0; {
+		run, more, err := wire.NextRun(rest)
+		if err != nil {
+			return
+		}
+		s.newest, rest = max(s.newest, int64(run.Time)), more
+	}
+	s.end, s.p.valid = max(s.end, d.header.Next), max(s.p.valid, uint64(s.newest))
 }
 
 // creditLocked counts bytes as processed. When half of what the node may send is processed, it gives the node new credit, and more than before.

@@ -62,13 +62,13 @@ type queuePart struct {
 	gathered  int      // records in done
 	unsettled []answer // the CONSUMED frames that are not settled
 	answered  uint64   // how many CONSUMED of this session are settled
-	again     spans    // acknowledged by the application, but not settled when a session ended: the queue may deliver them again
+	again     []lostAcks
+	doubts    spans    // acked or rejected since the last Flush, and not known to be stored
 	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
 	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the application begins
 	keyed     bool     // the application has got a record with a key
 	asked     int      // with onDemand: records that the node may still send
 	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
-	repeated  uint64   // so many CONSUMED at the beginning of this session repeat earlier ones
 }
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
@@ -350,7 +350,7 @@ func (q *Queue) Flush(ctx context.Context) error {
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
 	for _, p := range q.m.parts {
-		p.unconfirmed = 0 // the error below tells of them
+		p.unconfirmed, p.kind.(*queuePart).doubts = 0, nil // the error below tells of them
 	}
 	late := q.late
 	if q.late = 0; late > 0 {
@@ -381,7 +381,7 @@ func (q *Queue) flushLocked() {
 // may have the next record of the key by now.
 func (p *queuePart) isDoneLocked(r *Record) bool {
 	if len(r.Key) == 0 {
-		return p.again.contains(r.Offset)
+		return p.ackedBeforeLocked(span{r.Offset, r.Offset + 1}, r.stored)
 	}
 	return p.acked[0].contains(r.Offset) || p.acked[1].contains(r.Offset)
 }
@@ -415,7 +415,7 @@ func (p *queuePart) flushLocked() {
 // addDoneLocked queues the acks that were collected. The caller has to write.
 func (p *queuePart) addDoneLocked() {
 	for _, r := range p.done {
-		p.unsettled = append(p.unsettled, answer{r, wire.OutcomeDone})
+		p.unsettled = append(p.unsettled, ackOf(r))
 		p.session.addConsumedLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 	}
 	p.done, p.gathered = p.done[:0], 0
@@ -438,18 +438,6 @@ func (p *queuePart) beginLocked(d *Delivery) (told bool) {
 	return true
 }
 
-// sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the
-// records. If it has sent them to this application meanwhile, take acknowledges them once more. Records with a key must
-// reach the application again, and again does not say which those are.
-func (p *queuePart) sendAgainLocked() {
-	if s := p.session; s != nil && s.ready && s.sent == p.repeated && !p.keyed {
-		for _, r := range p.again {
-			p.sendLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
-		}
-		p.repeated = s.sent
-	}
-}
-
 func (p *queuePart) ask(q *wire.Consume) {
 	q.MaxInFlight = uint32(p.q.limit)
 	if p.q.onDemand {
@@ -459,8 +447,7 @@ func (p *queuePart) ask(q *wire.Consume) {
 
 func (p *queuePart) joined(s *memberSession) {
 	s.tellPausedLocked(p.q.paused)
-	p.answered, p.repeated, p.limited = 0, 0, false
-	p.sendAgainLocked()
+	p.answered, p.limited = 0, false
 	if p.q.paused {
 		p.askForLocked(0)
 	} else if p.q.onDemand {
@@ -484,6 +471,8 @@ func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) 
 		return nil, err
 	}
 	d := &delivered{header: h.Records, runs: runs, deliveries: h.Deliveries}
+	s.noteRunsLocked(d)
+	p.sendAgainLocked(span{h.Records.First, h.Records.Next})
 	if p.q.onDemand || p.q.paused {
 		return p.demandedLocked(s, d)
 	}
@@ -498,6 +487,12 @@ func (p *queuePart) owner(*memberSession, wire.Ownership) error {
 }
 
 func (p *queuePart) settled(_ *memberSession, count uint64) {
+	for _, a := range p.unsettled[:count-p.answered] {
+		if a.final() && !a.refused {
+			p.doubts.remove(a.span)
+		}
+	}
+	p.unconfirmed = p.doubts.end()
 	p.unsettled = p.unsettled[count-p.answered:]
 	if p.answered = count; len(p.unsettled) == 0 {
 		p.unsettled = nil
@@ -506,24 +501,26 @@ func (p *queuePart) settled(_ *memberSession, count uint64) {
 }
 
 func (p *queuePart) refused(_ *memberSession, number uint64) {
-	if a := p.unsettled[number-p.answered-1]; number > p.repeated && a.outcome != wire.OutcomeBegun {
-		p.lateLocked(a, 1)
+	a := &p.unsettled[number-p.answered-1]
+	a.refused = true
+	repeats := !p.keyed && p.ackedBeforeLocked(a.span, 0) // they have been counted
+	if !repeats && a.outcome != wire.OutcomeBegun {
+		p.lateLocked(*a, 1)
 	}
 }
 
 func (p *queuePart) resends() bool { return false } // a new session does not hold the records
 
-func (p *queuePart) left(_ *memberSession, fenced bool) {
+func (p *queuePart) left(s *memberSession, fenced bool) {
 	for _, a := range p.unsettled {
-		p.lostLocked(a)
+		p.lostLocked(s, a)
 	}
 	for _, r := range p.done {
-		p.lostLocked(answer{r, wire.OutcomeDone})
+		p.lostLocked(s, ackOf(r))
 	}
 	if fenced {
 		p.again = nil // an operator may have moved the queue back
 	}
-	p.again = p.again[max(0, len(p.again)-maxAgain):]
 	p.acked = [2]spans{}
 	p.done, p.unsettled, p.gathered, p.held, p.asked = nil, nil, 0, 0, 0
 }

@@ -151,12 +151,12 @@ func TestQueueRepeatsAnswers(t *testing.T) {
 	p.hangUp()
 	p = n.accept("a:1")
 	corr, _ = p.consume()
+	p.send(deliverFrame(corr, 1, 0, "a", "b", "c")) // only this shows that the offsets have the same records
 	p.wantConsumed("0/0+1")
 	p.fail(corr, wire.Error{Code: wire.CodeNotHeld, Value: 1})
 	p.settle(corr, 1)
 	all[1].Ack() // from the old connection
-	p.wantConsumed("0/0+2")
-	p.send(deliverFrame(corr, 1, 0, "a", "b", "c"))
+	p.wantConsumed("0/1+1")
 	if d := take(t, q, 1)[0]; string(d.Value) != "c" {
 		t.Errorf("got %s", d.Value)
 	}

@@ -32,3 +32,26 @@ func (s spans) contains(offset uint64) bool {
 	i, _ := slices.BinarySearchFunc(s, offset, func(x span, offset uint64) int { return cmp.Compare(x.end, offset+1) })
 	return i < len(s) && s[i].start <= offset
 }
+
+// within returns the parts of the set that lie in r.
+func (s spans) within(r span) (parts spans) {
+	i, _ := slices.BinarySearchFunc(s, r.start+1, func(x span, end uint64) int { return cmp.Compare(x.end, end) })
+	for ; i < len(s) && s[i].start < r.end && r.start < r.end; i++ {
+		parts = append(parts, span{max(s[i].start, r.start), min(s[i].end, r.end)})
+	}
+	return parts
+}
+
+func (s *spans) remove(r span) {
+	if len(s.within(r)) > 0 {
+		*s = append(s.within(span{0, r.start}), s.within(span{r.end, s.end()})...)
+	}
+}
+
+// end returns the offset after the last one of the set; 0 if that is empty.
+func (s spans) end() uint64 {
+	if len(s) == 0 {
+		return 0
+	}
+	return s[len(s)-1].end
+}

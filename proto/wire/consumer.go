@@ -82,7 +82,7 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 // If Join is set, the body has version 2 (FeatureRejoin). Then these fields follow instead:
 //
-//	Join u8 | Committed uvarint
+//	Join u8 | Committed uvarint | Time uvarint
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -101,6 +101,7 @@ type Consume struct {
 	// Committed is the last committed offset that the member knows, with JoinAgain; otherwise 0. An expired consumer
 	// continues there at the latest.
 	Committed uint64
+	Time      uint64 // as in Stored, or that of a later record which the member has got
 }
 
 // AppendTo appends a CONSUME frame.
@@ -123,7 +124,7 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	case 1:
 		dst = append(dst, byte(c.Keep))
 	case 2:
-		dst = binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed)
+		dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed), c.Time)
 	}
 	return end(dst, at)
 }
@@ -143,12 +144,12 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	c.Credit = d.uvarint("credit")
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
-	c.Keep, c.Join, c.Committed = 0, JoinDeclare, 0
+	c.Keep, c.Join, c.Committed, c.Time = 0, JoinDeclare, 0, 0
 	switch version {
 	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
 	case 2:
-		c.Join, c.Committed = Join(d.u8("join")), d.uvarint("committed")
+		c.Join, c.Committed, c.Time = Join(d.u8("join")), d.uvarint("committed"), d.uvarint("time")
 	}
 	switch {
 	case d.err != nil:

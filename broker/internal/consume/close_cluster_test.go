@@ -73,3 +73,19 @@ func TestCloseReportsLostAnswers(t *testing.T) {
 	s.is(other.Close(), nil)
 	s.is(q.Close(), nil)
 }
+
+// An earlier job holds the committed offset back, so only the answer to the repeated ack confirms it.
+func TestCloseAfterARepeatedAck(t *testing.T) {
+	s := openShop(t)
+	s.put("orders.new", 0, "a b c")
+	q := s.work(client.OnDemand())
+	jobs := fetchJobs(t, q, 2)
+	jobs[0].Nak(time.Hour)
+	s.is(q.Flush(s.ctx), nil)
+	s.transfer(0)
+	_, err := q.Lag(s.ctx)
+	s.is(err, nil)
+	jobs[1].Ack()
+	fetchJobs(t, q, 1)[0].Ack()
+	s.is(q.Close(), nil)
+}

@@ -125,7 +125,8 @@ func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
 func (m *Member) Stored() *wire.Stored {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	return &wire.Stored{Config: m.group.consumer.Config, Committed: m.group.consumer.Floor}
+	return &wire.Stored{Config: m.group.consumer.Config, Committed: m.group.consumer.Floor,
+		Time: uint64(m.of.consumers.Config().Clock().UnixMilli())}
 }
 
 // Poll calls done, with Partition.mu, when the queue has delivered all that it can. It replaces an earlier Poll.

@@ -68,8 +68,10 @@ func (a *Partition) startOf(q *wire.Consume, elsewhere []State, stored int64) (a
 		at, err = a.part.Resolve(wire.Start{From: wire.FromFirst})
 		return at, 0, err
 	}
-	if at, err = a.part.Resolve(q.Start); q.Join == wire.JoinAgain { // its start would skip what came while it was away
-		at = min(at, q.Committed)
+	if at, err = a.part.Resolve(q.Start); err == nil && q.Join == wire.JoinAgain { // its start would skip what came while it was away
+		var unread uint64 // below Committed only after a restore
+		unread, err = a.part.Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1})
+		at = min(at, q.Committed, unread)
 	}
 	if err != nil || first == 0 || first >= since {
 		return at, since, err
