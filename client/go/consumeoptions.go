@@ -91,7 +91,7 @@ func MoreFilters(filters ...string) MemberOption {
 func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinAll = true }) }
 
 // AsStored keeps Client.Consumer and Client.Queue from changing the consumer: if it has other filters, the member gets
-// ErrConsumerExists. They still create one that does not exist. It excludes settings such as AckWait, and nodes of
+// ErrConsumerExists. They still create it in streams that lack it. It excludes settings such as AckWait, and nodes of
 // version 0.2.0 ignore it.
 func AsStored() MemberOption { return memberFunc(func(c *consumeConfig) { c.join = wire.JoinAdded }) }
 

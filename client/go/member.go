@@ -57,7 +57,8 @@ type member struct {
 	done    chan struct{} // closed with err
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
-	stored wire.ConsumerConfig // as a leader has last told it; until then, as declared
+	stored    wire.ConsumerConfig // as a leader has last told it; until then, as declared
+	overruled bool                // somebody has changed a setting that this member declared
 
 	reconfigured string // how joining has last changed the consumer, in the words of the node
 	undecided    string // why a leader could not tell whether it may make the consumer

@@ -20,6 +20,7 @@ type memberPart struct {
 	session *memberSession // nil: none at present
 	opening bool
 	since   time.Time // when it last began to open a session
+	waits   time.Time // since when mayJoinLocked has said no
 	gone    bool      // the partition does not exist any more
 	join    wire.Join // of the next CONSUME
 	floor   uint64    // the committed offset, as a leader has last told it
@@ -43,27 +44,6 @@ type partKind interface {
 	left(s *memberSession, fenced bool)                         // the session has ended
 	resends() bool                                              // it will send the unconfirmed commit again
 	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
-}
-
-// consumeLocked returns the CONSUME for a node with these features. A member declares its consumer only once, because an
-// operator or a newer application may have changed or removed it since.
-func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.Consume {
-	m, q := p.m, p.m.ask
-	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, credit
-	if p.join != wire.JoinDeclare {
-		q.Config, q.Keep = m.stored, m.stored.Unset()
-		if features&wire.FeatureRejoin != 0 {
-			q.Join, q.Committed, q.Time = p.join, p.floor, p.valid
-		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
-			q.Config, q.Keep = wire.ConsumerConfig{}, new(wire.ConsumerConfig).Unset()
-		}
-		q.Config.Kind, q.Config.Filters = m.ask.Config.Kind, m.ask.Config.Filters
-	}
-	if features&wire.FeatureSettings == 0 {
-		q.Keep = 0
-	}
-	p.kind.ask(&q)
-	return q
 }
 
 // openLocked begins to open a session with the leader.

@@ -20,6 +20,7 @@ type memberSession struct {
 	live       bool   // neither side has ended the conversation
 	ready      bool   // the node has accepted the member
 	paused     bool   // the node knows of a pause
+	told       bool   // STORED has come
 	granted    int64  // how many bytes the node may send ahead
 	most       int64  // up to which granted grows
 	uncredited int64  // processed bytes for which the node has no new credit yet
@@ -47,6 +48,10 @@ func (p *memberPart) openOn(cn *conn) error {
 	if m.err != nil {
 		m.mu.Unlock()
 		return m.err
+	}
+	if !p.mayJoinLocked() {
+		m.mu.Unlock()
+		return errStoredUnknown
 	}
 	s.most = max(m.window/int64(len(m.parts)), firstCredit)
 	cn.mu.Lock()
@@ -139,6 +144,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			return err
 		}
 		m.stored, s.p.floor, s.p.valid = stored.Config, stored.Committed, stored.Time
+		s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
 		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled

@@ -192,7 +192,7 @@ func checkRejoin(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error {
 			"consumer %q was removed while this member was away: restart the application to create it again", q.Consumer)}
 	case q.Join != wire.JoinDeclare && has != nil && (has.Kind != q.Config.Kind || !slices.Equal(has.Filters, q.Config.Filters)):
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"consumer %q is now %s with the filter %q: start the application with that, or with another name",
+			"consumer %q is %s with the filter %q: start the application with that, or with another name",
 			q.Consumer, kindNames[has.Kind], has.Filters)}
 	}
 	return nil

@@ -20,9 +20,10 @@ import (
 // remote is a shop whose client can lose its network.
 type remote struct {
 	shop
-	mu    sync.Mutex
-	down  bool
-	conns []net.Conn
+	mu      sync.Mutex
+	down    bool
+	blocked string // an address that it does not reach
+	conns   []net.Conn
 }
 
 func (s *shop) remote(options ...client.Option) *remote {
@@ -41,7 +42,7 @@ func (r *remote) dial(_ context.Context, address string) (net.Conn, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.conns = append(r.conns, conn); r.down {
+	if r.conns = append(r.conns, conn); r.down || address == r.blocked {
 		_ = conn.Close()
 	}
 	return conn, nil
@@ -63,7 +64,7 @@ func (r *remote) disconnect() {
 func (r *remote) reconnect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.down = false
+	r.down, r.blocked = false, ""
 }
 
 // billing returns the consumer in each partition of a stream that has it.
@@ -120,6 +121,25 @@ func TestRejoinKeepsSettings(t *testing.T) {
 	fetchJobs(t, q, 1)
 	s.hasMaxDeliveries("orders", 200)
 	s.hasMaxDeliveries("refunds", 200)
+}
+
+func TestLateJoinKeepsSettings(t *testing.T) {
+	s := openShop(t)
+	for p := range uint32(2) {
+		for n, _ := s.leader("orders", p); n != s.nodes[p]; n, _ = s.leader("orders", p) {
+			s.transfer(p)
+		}
+	}
+	r := s.remote()
+	r.mu.Lock()
+	r.blocked = s.nodes[1].Addr().String()
+	r.mu.Unlock()
+	_, err := r.Queue(s.ctx, "billing", "*.new", client.MaxDeliveries(2))
+	s.is(err, nil)
+	r.disconnect()
+	s.is(s.work(client.MaxDeliveries(100)).Close(), nil)
+	r.reconnect()
+	s.hasMaxDeliveries("orders", 100)
 }
 
 func TestRejoinKeepsAnotherFilter(t *testing.T) {
