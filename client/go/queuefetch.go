@@ -77,52 +77,53 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 	polling, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := b.q.m
-	m.awaitParts(polling, func(p *memberPart) bool {
-		joins := m.err == nil && (p.session == nil || !p.session.ready)
-		return joins && time.Since(p.since) < pollTime // a partition that is down does not slow every call
-	})
-	frames := make(map[*memberSession]uint64) // before the last round
+	frames := make(map[*memberSession]uint64) // before its last POLL
 	for {
 		var active []*memberSession
 		m.mu.Lock()
-		for _, s := range m.sessionsLocked() {
-			if before, asked := frames[s]; !asked || before != s.frames {
+		ended, changed, open := m.err, m.changed, false
+		for _, p := range m.parts {
+			s := p.session
+			switch before, asked := frames[s]; {
+			case s == nil || !s.ready:
+				open = open || time.Since(p.since) < pollTime // a partition that is down does not slow every call
+			case !asked || before != s.frames:
 				frames[s], active = s.frames, append(active, s)
+			default:
+				open = open || s.polled < s.polls
 			}
 		}
-		ended := m.err
 		m.mu.Unlock()
 		switch err := b.takeArrived(); {
 		case err != nil || b.full():
 			return err
 		case ended != nil:
 			return ended
-		case len(active) == 0 || polling.Err() != nil:
+		case polling.Err() != nil || len(active) == 0 && !open:
 			return context.Cause(ctx)
+		case len(active) > 0:
+			b.q.sendPolls(active)
+			continue
 		}
-		polls := b.q.sendPolls(active)
-		m.awaitParts(polling, func(p *memberPart) bool {
-			s := p.session
-			return s != nil && s.polled < polls[s] && s.frames == frames[s]
-		})
+		select {
+		case <-changed:
+		case <-polling.Done():
+		}
 	}
 }
 
-// sendPolls asks for more records, and returns the number of each session's POLL. An older node gets none.
-func (q *Queue) sendPolls(sessions []*memberSession) map[*memberSession]uint64 {
+// sendPolls asks for more records. An older node gets no POLL.
+func (q *Queue) sendPolls(sessions []*memberSession) {
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
 	q.needMoreLocked()
-	polls := make(map[*memberSession]uint64, len(sessions))
 	for _, s := range sessions {
 		if s.live && s.cn.welcome.Features&wire.FeaturePoll != 0 {
 			s.polls++
-			polls[s] = s.polls
 			s.cn.out.add(wire.Poll{Number: s.polls}.AppendTo(nil, s.corr))
 			s.cn.out.writeSoon()
 		}
 	}
-	return polls
 }
 
 // takeArrived collects the records that wait in the client.
