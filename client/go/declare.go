@@ -65,11 +65,11 @@ func (p *memberPart) mayJoinLocked() bool {
 func overrules(stored *wire.ConsumerConfig, q *wire.Consume) bool {
 	c := &q.Config
 	for bit, same := range map[wire.SettingBits]bool{
-		wire.SettingAckWait:       stored.AckWait == c.AckWait.Truncate(time.Millisecond),
+		wire.SettingAckWait:       stored.AckWait == wholeMs(c.AckWait),
 		wire.SettingMaxDeliveries: stored.MaxDeliveries == c.MaxDeliveries,
-		wire.SettingBackoff:       slices.EqualFunc(stored.Backoff, c.Backoff, func(a, b time.Duration) bool { return a == b.Truncate(time.Millisecond) }),
+		wire.SettingBackoff:       slices.EqualFunc(stored.Backoff, c.Backoff, func(a, b time.Duration) bool { return a == wholeMs(b) }),
 		wire.SettingDeadLetter:    stored.DeadLetter == c.DeadLetter,
-		wire.SettingExpire:        stored.Expire == c.Expire.Truncate(time.Millisecond),
+		wire.SettingExpire:        stored.Expire == wholeMs(c.Expire),
 	} {
 		if !same && q.Keep&bit == 0 {
 			return c.Unset() != new(wire.ConsumerConfig).Unset() // a join without any setting declares none
