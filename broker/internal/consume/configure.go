@@ -43,7 +43,7 @@ func (p *joinPlan) ready() bool { return p.exists && p.changes == "" }
 // Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before Join.
 func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
 	p, err := a.plan(q, who, nil)
-	if _, refused := errors.AsType[rejoinError](err); refused { // only a confirmed leader may end a running member
+	if _, refused := errors.AsType[identityError](err); refused && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
 		return false, nil
 	}
 	return p.ready(), err
@@ -137,8 +137,8 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 			return p, err
 		}
 	}
-	if err := checkRejoin(q, has, p.exists); err != nil {
-		return p, rejoinError{err}
+	if err := checkIdentity(q, has, p.exists); err != nil {
+		return p, identityError{err}
 	}
 	if has != nil {
 		p.config = merged(q, has, who.keptSettings(q))
@@ -148,8 +148,6 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(format, args...)}
 	}
 	switch other := a.otherFilterLocked(q); {
-	case has != nil && has.Kind != q.Config.Kind:
-		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
 	case p.changes != "" && who.Intent == scope.ToCreate:
 		err = taken("consumer %q exists, and this would change %s: update it, or choose another name", q.Consumer, p.changes)
 	case p.exists && who.Intent == scope.ToUpdate && a.ofKafkaLocked(c):
@@ -178,22 +176,25 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 	return p, err
 }
 
-// rejoinError says that a running member cannot continue.
-type rejoinError struct{ error }
+// identityError says that the consumer is not the one that the member means.
+type identityError struct{ error }
 
-func (e rejoinError) Unwrap() error { return e.error }
+func (e identityError) Unwrap() error { return e.error }
 
-// checkRejoin returns an error if a running member could join only by undoing a change or a removal. has is nil if no
-// partition is known to have the consumer, and exists says that this one has it.
-func checkRejoin(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error {
+// checkIdentity returns an error if the consumer has another kind, or if a running member could join only by undoing a
+// change or a removal. has is nil if no partition is known to have the consumer, and exists says that this one has it.
+func checkIdentity(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error {
 	switch {
 	case q.Join == wire.JoinAgain && !exists && cmp.Or(has, &q.Config).Expire == 0:
 		return &wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf(
 			"consumer %q was removed while this member was away: restart the application to create it again", q.Consumer)}
-	case q.Join != wire.JoinDeclare && has != nil && (has.Kind != q.Config.Kind || !slices.Equal(has.Filters, q.Config.Filters)):
+	case has == nil:
+	case has.Kind != q.Config.Kind:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"consumer %q is %s with the filter %q: start the application with that, or with another name",
-			q.Consumer, kindNames[has.Kind], has.Filters)}
+			"consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])}
+	case q.Join != wire.JoinDeclare && !slices.Equal(has.Filters, q.Config.Filters):
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"consumer %q has the filter %q, not %q: start the application with that, or with another name", q.Consumer, has.Filters, q.Config.Filters)}
 	}
 	return nil
 }
