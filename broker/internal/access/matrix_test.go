@@ -179,7 +179,24 @@ var wireMatrix = map[wire.Op][]cell{
 		p.Recv(wire.OpOwner)
 		return p.Ask(wire.Lag{Member: p.Corr})
 	}}},
-	wire.OpBacklog: notForClients(wire.OpBacklog),
+	wire.OpPoll: {{what: "", allowed: Admins, do: func(m *Matrix, p *WireClient) wire.Code {
+		code := m.Consume(p, "orders.>", "secret.dead")
+		if p.Send(wire.Poll{Number: 1}.AppendTo(nil, p.Corr)); code == 0 {
+			p.Recv(wire.OpPoll)
+		}
+		Alive(p.T.(*testing.T), p) // a client that is no member gets no answer
+		return code
+	}}},
+	wire.OpPaused: {{what: "", allowed: Subscribers, do: func(m *Matrix, p *WireClient) wire.Code {
+		code := m.Consume(p, "orders.>", "")
+		if code == 0 {
+			p.Recv(wire.OpOwner)
+		}
+		p.Send(wire.Paused{Paused: true}.AppendTo(nil, p.Corr))
+		Alive(p.T.(*testing.T), p)
+		return code
+	}}},
+	wire.OpBacklog: notForClients(wire.OpBacklog), wire.OpStored: notForClients(wire.OpStored),
 	wire.OpWelcome: notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
