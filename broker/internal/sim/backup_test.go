@@ -127,12 +127,13 @@ func TestRestoreRefusesBadConsumers(t *testing.T) {
 	w.create(&adminv1.Stream{Name: "open"})
 	w.create(&adminv1.Stream{Name: "a", Restoring: true})
 	const open, restoring = 1, 2
+	const end = 1 << 39 // a jump past 10^12 would be the gap of a recovery, which has no unacked offsets
 	w.atAnyNode(func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: restoring, EndOffset: 1 << 40})
+		_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: restoring, EndOffset: end})
 		return err
 	})
 	config := wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{">"}}
-	far := saved.Progress{Done: []consumers.Range{{Start: 1 << 39, End: 1 << 40}}}
+	far := saved.Progress{Done: []consumers.Range{{Start: end / 2, End: end}}}
 	for want, bad := range map[string]struct {
 		stream   uint64
 		consumer saved.Consumer
