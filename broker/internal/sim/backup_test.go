@@ -127,7 +127,7 @@ func TestRestoreRefusesBadConsumers(t *testing.T) {
 	w.create(&adminv1.Stream{Name: "open"})
 	w.create(&adminv1.Stream{Name: "a", Restoring: true})
 	const open, restoring = 1, 2
-	const end = 1 << 39 // a jump past 10^12 would be the gap of a recovery, which has no unacked offsets
+	const end = 1 << 38 // a longer jump would be the gap of a recovery, which has no unacked offsets
 	w.atAnyNode(func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: restoring, EndOffset: end})
 		return err
