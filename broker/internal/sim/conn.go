@@ -29,6 +29,7 @@ type pipe struct {
 	bytes  int     // in chunks and unsent
 	full   bool    // a write did not fit
 	ended  bool    // an error was sent
+	reset  bool    // the connection was reset
 	failed error   // the reader gets it at once, whatever the network does
 	cond   sync.Cond
 
@@ -185,6 +186,10 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) putLocked(b []byte) (int, error) {
 	n := min(len(b), c.out.roomLocked())
 	c.out.full = c.out.full || n < len(b)
+	if c.out.reset { // a kernel that refuses writes ends reads too. gRPC retries without a pause until its read fails
+		c.in.failed = syscall.ECONNRESET
+		c.in.wakeLocked()
+	}
 	if c.out.ended || n == 0 && c.peer.closed && !c.peer.host.off {
 		return 0, syscall.EPIPE
 	}
@@ -230,6 +235,7 @@ func (c *conn) Close() error {
 }
 
 func (c *conn) resetLocked() {
+	c.in.reset, c.out.reset = true, true
 	c.out.bytes, c.out.unsent.data = c.out.bytes-len(c.out.unsent.data), nil
 	c.out.sendLocked(nil, syscall.ECONNRESET)
 	c.in.chunks, c.in.unsent, c.in.bytes, c.in.ended = nil, chunk{}, 0, false
