@@ -56,7 +56,7 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 		return s.fetchNewest(corr, q, p)
 	}
 	lacks := p.Lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset
-	if !lacks || !p.Replicated() {
+	if !lacks || !p.MayLag() {
 		return s.fetchFrom(corr, q, p)
 	}
 	// This replica may lack the records. It denies that they exist only after the leader has confirmed how far the log reaches.

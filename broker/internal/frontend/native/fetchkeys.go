@@ -23,7 +23,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	}
 	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), q.Below, s.frameLimit-frameHead
 	behind := func() bool {
-		return wanted == wire.ReadLinearizable && p.Replicated() || wanted == wire.ReadMinOffset && p.High() <= least
+		return wanted == wire.ReadLinearizable && p.MayLag() || wanted == wire.ReadMinOffset && p.High() <= least
 	}
 	if s.conversations[corr] == nil && !behind() && below == 0 {
 		high := p.High() // read first, so the answer has all records of the key below it
@@ -36,7 +36,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	var runs []*wire.Run
 	var high, next uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
-		if behind() && p.Replicated() {
+		if behind() && p.MayLag() {
 			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	var runs []wire.Run
 	var next, high uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
-		if (read == wire.ReadLinearizable || p.High() <= max(least, from)) && p.Replicated() {
+		if (read == wire.ReadLinearizable || p.High() <= max(least, from)) && p.MayLag() {
 			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
