@@ -64,11 +64,17 @@ func (b *budget) limitFor(n, records int64) int64 {
 // allows reports whether a partition may have n more bytes, if there is room. The last eighth of the limit is for
 // partitions that are not stalled and hold little. So the records of a stream that is down or slow hold up no others.
 func (b *budget) allows(p *producer, n, limit int64) bool {
-	if used := b.used.Load(); used == 0 || used+n <= limit-limit/8 {
+	if b.ample(n, limit) {
 		return true
 	}
 	own, little := p.share.used.Load(), limit/16/int64(len(*p.stream.producers.Load()))
 	return p.stall.Load() == nil && (own == 0 || own+n <= little)
+}
+
+// ample reports whether any partition may have n more bytes.
+func (b *budget) ample(n, limit int64) bool {
+	used := b.used.Load()
+	return used == 0 || used+n <= limit-limit/8
 }
 
 // tryAcquire takes n bytes if there is room. It always succeeds if nothing is in use, so a record may be larger than the limit.

@@ -554,7 +554,7 @@ func TestOpenDenied(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
 	p := n.accept("a:1")
-	for i := range 2 {
+	for i := range 200 { // the refusal must never overtake the record
 		r := async(func() (Ack, error) { return c.Publish(t.Context(), message("x")) })
 		if i == 0 {
 			p.metadata(orders(1))

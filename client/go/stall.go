@@ -53,7 +53,8 @@ func (c *Client) publisherOf(ctx context.Context) *link.Publisher {
 
 // reserve takes cost bytes of the budget for so many records, and waits for them if it must. from may be nil.
 func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, records int64) error {
-	if !p.attached.Load() { // only an attempt shows whether the partition has a leader
+	if !p.attached.Load() && !p.hasRoomIfStalled(from, cost, p.c.budget.limitFor(cost, records)) {
+		// Only an attempt shows whether the partition has a leader.
 		p.mu.Lock()
 		if p.closed == nil && p.session == nil && !p.opening {
 			p.startLocked() // append reports a failure
@@ -77,10 +78,14 @@ func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, reco
 // crowdedStall returns the stall of the partition if there is no room for cost more bytes of a publisher, which may be nil.
 func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
 	s := p.stall.Load()
-	if s == nil || from == nil || from.HasRoom() && p.c.budget.allows(p, cost, p.c.budget.limit) {
+	if s == nil || from == nil || p.hasRoomIfStalled(from, cost, p.c.budget.limit) {
 		return nil
 	}
 	return s
+}
+
+func (p *producer) hasRoomIfStalled(from *link.Publisher, cost, limit int64) bool {
+	return (from == nil || from.HasRoom()) && p.c.budget.ample(cost, limit)
 }
 
 func (p *producer) noRoom() *Error {
