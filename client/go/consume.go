@@ -24,6 +24,7 @@ type position struct {
 	next   atomic.Uint64 // offset of the next record to deliver
 
 	created atomic.Int64 // of the stream that next refers to
+	passed  atomic.Int64 // see Position.PassedTime; 0: unknown
 
 	// For checkRestored. Only the iterating goroutine uses them.
 	unchecked bool
@@ -344,6 +345,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 			}
 			pos = c.s.positions.add(key, name, c.header.First)
 			pos.created.Store(c.s.c.topology.created(key.stream))
+			pos.noteEnd(wire.PartitionInfo{})
 		}
 		c.pos = pos
 	}
@@ -351,6 +353,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		c.putBack(it)
 		return true, err
 	}
+	c.pos.notePassing(it.arrived)
 	if c.header.First > c.pos.next.Load() { // a batch may begin before First
 		c.pos.next.Store(c.header.First)
 	}

@@ -32,6 +32,7 @@ type Position struct {
 	// With these, FromPositions also notices a restore if the application has had no record of the partition, or none
 	// since the copy was made. They may be 0.
 	StreamCreated int64  `json:"stream_created,omitempty"` // when this copy of the stream was created or restored, Unix ms
+	PassedTime    int64  `json:"passed_time,omitempty"`    // without Seen: no matching record before Offset was stored later, Unix ms
 	Checksum      uint32 `json:"checksum,omitempty"`       // shows whether the application has changed Offset or its filter
 }
 
@@ -161,6 +162,8 @@ func (p *Position) times(filter string, created int64, seen seenState) (valid []
 	// The reader may have stayed at one copy while the other took its own records, however late its time is.
 	if seen == seenOther || seen == seenNone && otherCopy && p.StreamCreated != 0 {
 		valid = append(valid, max(created, p.StreamCreated)-1)
+	} else if p.PassedTime != 0 && p.Checksum == p.checksum(filter) {
+		valid = append(valid, p.PassedTime)
 	}
 	return valid
 }

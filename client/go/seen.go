@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -18,6 +19,26 @@ func (p *position) see(run *wire.Run) {
 	p.seen, p.seenTime, p.edited = run.Base, int64(run.Time), false
 }
 
+// noteEnd gives a position its time before the first frame, from what the partition has now.
+func (p *position) noteEnd(now wire.PartitionInfo) {
+	switch next := p.next.Load(); {
+	case next == 0:
+		p.passed.Store(1)
+	case next <= now.HighWatermark && !p.unchecked:
+		p.passed.Store(max(p.passed.Load(), int64(now.LastTime)))
+	}
+}
+
+// clockMargin is by how much the client's clock may be ahead of the nodes'.
+const clockMargin = time.Minute
+
+// notePassing advances the time of a position, so that its check need not scan all that the filter has left out.
+func (p *position) notePassing(arrived int64) {
+	if known, at := p.passed.Load(), arrived-clockMargin.Milliseconds(); known != 0 && at > known && !p.unchecked {
+		p.passed.Store(at)
+	}
+}
+
 func (p *position) public(filter string) Position {
 	out := Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load(),
 		StreamCreated: p.created.Load()}
@@ -25,6 +46,9 @@ func (p *position) public(filter string) Position {
 	defer p.mu.Unlock()
 	if p.seen < out.Offset { // the iteration may be about to deliver the next record
 		out.Seen, out.SeenTime = p.seen, p.seenTime
+	}
+	if p.seenTime == 0 && out.checkable() {
+		out.PassedTime = p.passed.Load()
 	}
 	if p.edited {
 		out.Checksum = p.checksum
@@ -157,6 +181,9 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 	for i, p := range saved {
 		pos := s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
 		pos.created.Store(p.StreamCreated)
+		if p.Checksum == p.checksum(s.filter) {
+			pos.passed.Store(p.PassedTime)
+		}
 		pos.seen, pos.seenTime, pos.edited = p.Seen, p.SeenTime, p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
 		pos.checksum, pos.unchecked = p.Checksum, p.checkable() && in[i] == nil
 		if st := in[i]; st != nil && st.id != p.StreamID {

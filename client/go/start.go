@@ -76,6 +76,13 @@ func (s *Subscription) resolveStart(ctx context.Context) error {
 			s.startAt(at.key, at.stream, at.offset)
 		}
 	}
+	for _, info := range top.Streams {
+		for n, p := range info.Partitions {
+			if pos := s.positions.get(partitionKey{info.ID, uint32(n)}); pos != nil {
+				pos.noteEnd(p)
+			}
+		}
+	}
 	s.start = wire.Start{From: wire.FromFirst}
 	return nil
 }

@@ -70,6 +70,7 @@ type item struct {
 	cost    int64  // in Subscription.held
 	from    *readSession
 	created int64 // of its stream, as known at its arrival
+	arrived int64 // Unix ms; only if it has no records
 	err     error
 }
 
@@ -427,6 +428,9 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	misplaced := s.atLeader && !b.fromLeader(key, runs)
 	outside := b.outsideZone()
 	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b, created: s.c.topology.created(h.Stream)}
+	if len(runs) == 0 {
+		it.arrived = time.Now().UnixMilli()
+	}
 	if own != nil {
 		b.cn.bufferKept = true
 		it.buf, it.body = own, f.Body

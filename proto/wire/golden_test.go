@@ -132,6 +132,10 @@ var vectors = []vector{
 	}}}}},
 	{"topology_zones", OpTopology, 1, &topologyBody{Topology{Version: 3, MapVersion: 12,
 		Nodes: []NodeInfo{{ID: 2, Address: "b:1", Bits: NodeSelf, Zone: "eu"}}}}},
+	{"topology_last_time", OpTopology, 1, &topologyBody{Topology{Version: 4, MapVersion: 12, Streams: []StreamInfo{{
+		ID: 5, Name: "a", MapVersion: 8, Replicas: 1, Subjects: []string{"a"},
+		Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, HighWatermark: 100, Replicas: NodeListOf(2), LastTime: 1000}},
+	}}}}},
 	{"stream_create", OpCreate, 2, &createBody{CreateStream{
 		Name: "orders", Partitions: 4, Replicas: 3,
 		Retention: Retention{MaxAge: time.Hour, MaxBytes: 1 << 30, MaxRecords: 1_000_000}, Subjects: []string{"orders.*"},

@@ -327,13 +327,14 @@ func TestTopologyFrames(t *testing.T) {
 		t.Errorf("%d frames, more to come %t, %d streams of %d", frames, more, len(got.Streams), len(want.Streams))
 	}
 	// The largest possible stream must fit into the smallest frame limit. An empty topology must be one frame.
-	largest := Topology{Version: 2, Streams: []StreamInfo{{Name: strings.Repeat("n", 128), Partitions: make([]PartitionInfo, MaxPartitions)}}}
+	largest := Topology{Version: 4, Streams: []StreamInfo{{Name: strings.Repeat("n", 128), Partitions: make([]PartitionInfo, MaxPartitions)}}}
 	replicas := NodeListOf(slices.Repeat([]uint64{math.MaxUint64}, MaxReplicas+1)...) // one too many, which is left out
 	for range MaxStreamSubjects {
 		largest.Streams[0].Subjects = append(largest.Streams[0].Subjects, strings.Repeat("s", 255))
 	}
 	for i := range largest.Streams[0].Partitions {
-		largest.Streams[0].Partitions[i] = PartitionInfo{math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, replicas, math.MaxUint64}
+		largest.Streams[0].Partitions[i] = PartitionInfo{math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, replicas,
+			math.MaxUint64, math.MaxUint64}
 	}
 	for _, topology := range []Topology{largest, {}} {
 		b := topology.AppendFrames(nil, 1)

@@ -74,6 +74,8 @@ const (
 	FeatureRefusedRecords Features = 8388608
 	// FeaturePaused lets a member say that its application has paused: PAUSED.
 	FeaturePaused Features = 16777216
+	// FeatureLastTime adds the time of the last record of each partition: version 4 of TOPOLOGY.
+	FeatureLastTime Features = 33554432
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

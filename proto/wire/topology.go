@@ -71,7 +71,7 @@ func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	Version    uint8  // version of the body: 0, 1 with FeatureReplicas, 2 with FeatureSkipped, or 3 with FeatureZones; set it before encoding or decoding
+	Version    uint8  // version of the body: 0, or 1 to 4 with FeatureReplicas, FeatureSkipped, FeatureZones and FeatureLastTime; set it before encoding or decoding
 	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
@@ -163,6 +163,10 @@ func (d *decoder) retention() (r Retention) {
 // Version 2 adds:
 //
 //	Skipped uvarint
+//
+// Version 4 adds:
+//
+//	LastTime uvarint (Unix ms)
 type PartitionInfo struct {
 	Leader        uint64 // node id; 0 if none is known
 	Epoch         uint64 // leader epoch
@@ -172,6 +176,7 @@ type PartitionInfo struct {
 
 	Replicas NodeList // version 1: the nodes that have a replica
 	Skipped  uint64   // version 2: offsets in [Start, HighWatermark) that were skipped after a loss
+	LastTime uint64   // version 4: no record below HighWatermark was stored later, Unix ms; 0 if unknown
 }
 
 // NodeList is a list of at most MaxReplicas node ids. Unlike a slice it can be compared with ==, and so can a PartitionInfo. The zero value
@@ -235,7 +240,7 @@ func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
 			for _, p := range s.Partitions {
 				size += 1 + len(p.Replicas.uvarints)
 				if t.Version > 1 {
-					size += binary.MaxVarintLen64
+					size += 2 * binary.MaxVarintLen64
 				}
 			}
 		}
@@ -275,6 +280,9 @@ func (s *StreamInfo) append(dst []byte, version uint8) []byte {
 		dst = append(dst, p.Replicas.uvarints...)
 		if version > 1 {
 			dst = binary.AppendUvarint(dst, p.Skipped)
+		}
+		if version > 3 {
+			dst = binary.AppendUvarint(dst, p.LastTime)
 		}
 	}
 	return dst
@@ -342,6 +350,9 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 		}
 		if version > 1 {
 			p.Skipped = d.uvarint("skipped offsets")
+		}
+		if version > 3 {
+			p.LastTime = d.uvarint("last time")
 		}
 		s.Partitions = append(s.Partitions, p)
 	}

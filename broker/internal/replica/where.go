@@ -58,7 +58,7 @@ func (rs *Replicas) Describe(st *cluster.Stream, looked map[uint64]State) wire.S
 		switch {
 		case asked:
 			pi.Leader, pi.Epoch, pi.Start, pi.HighWatermark, pi.Bytes = rs.NodeOf(s.Leader), s.Term, s.Start, s.High, s.Bytes
-			pi.Skipped = at.SkippedIn(s.Start, s.High)
+			pi.Skipped, pi.LastTime = at.SkippedIn(s.Start, s.High), s.Time
 		case !rs.reads(at, p):
 			pi.Leader = rs.NodeOf(rs.replicaElsewhere(at)) // if that node does not lead, it knows the leader
 		}

@@ -225,6 +225,29 @@ func TestSavedPositionWithoutARecord(t *testing.T) {
 	}
 }
 
+func TestPositionWithoutARecordNoticesOlderFiles(t *testing.T) {
+	for _, clock := range []time.Duration{0, time.Hour, -time.Hour} {
+		t.Run(fmt.Sprint("node clock ", clock), func(t *testing.T) {
+			w := newCluster(t, 1)
+			w.machines[0].jump = clock
+			w.create(&adminv1.Stream{Name: "a"})
+			c := w.connect()
+			w.publishRegions(c, "eu0")
+			restore := w.backUpFiles()
+			w.publishRegions(c, "eu1")
+			saved := must(c.Subscribe(w.ctx, "a.eu")).Positions()
+			w.publishRegions(c, "eu2")
+			saved = must(c.Subscribe(w.ctx, "a.eu", client.FromPositions(saved))).Positions()
+			restore()
+			w.publishRegions(w.connect(), "eu3 eu4")
+			_, err := c.Subscribe(w.ctx, "a.eu", client.FromPositions(saved))
+			if !errors.Is(err, client.ErrOtherRecords) || err.(*client.Error).Value != 1 {
+				t.Errorf("got %v, want ErrOtherRecords with offset 1", err)
+			}
+		})
+	}
+}
+
 // nextOffset returns the offset of the next record of a subscription, or the error.
 func (w *world) nextOffset(s *client.Subscription) (uint64, error) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)

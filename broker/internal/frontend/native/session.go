@@ -229,7 +229,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-		wire.FeatureRefusedRecords | wire.FeaturePaused)
+		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,

@@ -74,7 +74,7 @@ func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, st
 	return s.server.appendTopology(b, s.side, s.topologyVersion(), s.features, corr, state, streams, looked)
 }
 
-const newestTopology = 3
+const newestTopology = 4
 
 // topologyVersion is the version of the TOPOLOGY frames that the client gets.
 func (s *session) topologyVersion() uint8 {
@@ -85,6 +85,8 @@ func (s *session) topologyVersion() uint8 {
 		return 1
 	case s.features&wire.FeatureZones == 0:
 		return 2
+	case s.features&wire.FeatureLastTime == 0:
+		return 3
 	}
 	return newestTopology
 }
