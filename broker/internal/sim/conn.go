@@ -186,11 +186,12 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) putLocked(b []byte) (int, error) {
 	n := min(len(b), c.out.roomLocked())
 	c.out.full = c.out.full || n < len(b)
-	if c.out.reset { // a kernel that refuses writes ends reads too. gRPC retries without a pause until its read fails
+	refused := n == 0 && len(b) > 0 && c.peer.closed && !c.peer.host.off
+	if c.out.reset || refused { // a kernel that refuses writes ends reads too. gRPC retries without a pause until its read fails
 		c.in.failed = syscall.ECONNRESET
 		c.in.wakeLocked()
 	}
-	if c.out.ended || n == 0 && c.peer.closed && !c.peer.host.off {
+	if c.out.ended || refused {
 		return 0, syscall.EPIPE
 	}
 	if n > 0 {
