@@ -63,26 +63,6 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 	return found, since, nil
 }
 
-// MayCapture returns an error if a stream with these subjects would make one consumer of two that only have the same name. It decides by the streams that answer.
-func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subjects []string) error {
-	added := &cluster.Stream{Subjects: slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(st.AllSubjects(), s) })}
-	if len(added.Subjects) == 0 {
-		return nil
-	}
-	all, _ := cs.Routine(ctx)
-	here := make(map[string]bool)
-	for _, c := range all {
-		here[c.Name] = here[c.Name] || c.Stream.ID == st.ID
-	}
-	for _, c := range all {
-		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && scope.Reaches(c.Config.Filters, added) && !scope.Reaches(c.Config.Filters, st) {
-			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("stream %q has a consumer %q, and another consumer with that name reads the new subjects, "+
-				"so the two would become one: give the subjects to another stream", st.Name, c.Name)}
-		}
-	}
-	return nil
-}
-
 // settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
 // of a door, because each of them reads only its own stream.
 func (cs *Consumers) settingsHere(name string) (all []State) {

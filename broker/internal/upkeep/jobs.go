@@ -3,6 +3,7 @@ package upkeep
 import (
 	"context"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -32,6 +33,8 @@ type Jobs struct {
 
 	// DeleteUncovered is engine.Engine.DeleteUncovered.
 	DeleteUncovered func(ctx context.Context, p *replica.Partition, e *admin.Erase, below uint64) error
+
+	clocksDiffer atomic.Bool // see ClocksAgree
 }
 
 // New returns the Jobs of a node. It starts nothing.
@@ -73,6 +76,7 @@ func (jb *Jobs) Run() {
 		before := clock.Last
 		now, settle, grace := clock.Look(), jb.Config().ClockSettle, jb.Config().DeleteGrace
 		waited.Count(jb.Catalog.State().Streams, clock.Last-before, grace)
+		linked := !jb.Clustered || jb.CaughtUp.Load() // before that, no node may have answered
 		agree := jb.ClocksAgree()
 		trusted := agree && clock.Trusted(settle)
 		jb.disk.ClockDoubt.Store(!trusted)
@@ -80,7 +84,7 @@ func (jb *Jobs) Run() {
 		if trusted {
 			jb.disk.Trusted.Store(&now)
 		}
-		jb.Retain(now, trusted)
+		jb.Retain(now, trusted && linked)
 		steady := agree && clock.Trusted(max(settle, grace))
 		if steady {
 			clock.EndDoubt()
@@ -167,7 +171,7 @@ func (jb *Jobs) purgeDeleted(over func(*cluster.Stream) bool) {
 
 // ClocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
 // its clock. A node whose clock is days ahead would take all of them for old.
-// It also updates Disk.ClusterTime.
+// After a difference, only the answers of a majority restore the agreement. It also updates Disk.ClusterTime.
 func (jb *Jobs) ClocksAgree() bool {
 	ctx, cancel := context.WithTimeout(jb.Ctx, time.Second)
 	defer cancel()
@@ -183,7 +187,10 @@ func (jb *Jobs) ClocksAgree() bool {
 		}
 	}
 	jb.disk.ClusterTime.Note(own, others)
-	return agree
+	if majority := 2*(len(others)+1) > len(jb.Catalog.State().Nodes); majority || !agree {
+		jb.clocksDiffer.Store(!agree)
+	}
+	return !jb.clocksDiffer.Load()
 }
 
 // WatchTraffic samples the counters of all partitions until the node stops.
