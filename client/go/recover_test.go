@@ -554,7 +554,7 @@ func TestOpenDenied(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
 	p := n.accept("a:1")
-	for i := range 200 { // the refusal must never overtake the record
+	for i := range 2 {
 		r := async(func() (Ack, error) { return c.Publish(t.Context(), message("x")) })
 		if i == 0 {
 			p.metadata(orders(1))
@@ -564,5 +564,15 @@ func TestOpenDenied(t *testing.T) {
 		if got := wait(t, r); !errors.Is(got.err, ErrDenied) || errors.Is(got.err, ErrUnknownOutcome) {
 			t.Fatal(got.err)
 		}
+	}
+	// An OPEN before the record is queued could be refused too early to fail it.
+	c.mu.Lock()
+	var known *producer
+	for known = range c.producers {
+	}
+	c.mu.Unlock()
+	eventually(t, "the attempt ends", func() bool { return known.stall.Load() == nil })
+	if err := known.reserve(t.Context(), nil, 1, 1); err != nil || known.stall.Load() != nil {
+		t.Errorf("the producer opens a session without a record: %v", err)
 	}
 }

@@ -119,8 +119,8 @@ func (p *Partition) Bytes() int64 { return p.Raft.Log().Bounds().Bytes + p.Tier.
 // Replicated reports whether other nodes have replicas of the partition too.
 func (p *Partition) Replicated() bool { return !p.Raft.Group().OnlyVoter() }
 
-// MayLag reports whether a read that must see every ack has to Confirm first. Even the only replica can serve
-// reads before it leads again after a crash, and has not applied its last records then.
+// MayLag reports whether a read that must see every ack has to Confirm first. During a move, even the only voter
+// serves reads before it leads again after a crash, and has not applied its last records then.
 func (p *Partition) MayLag() bool { return p.Replicated() || !p.Leads() }
 
 // Lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.

@@ -38,6 +38,9 @@ func (w *world) coordinator() *machine {
 // rollUnderKafka restarts each node while franz-go runs with its defaults. No record or commit may fail, the group must
 // not rebalance, and it reads each record once.
 func (w *world) rollUnderKafka(partitions uint32) {
+	for _, m := range w.machines {
+		w.until("the node sees that its disk has room", func() bool { return !m.node().Disk.Space.Full.Load() })
+	}
 	w.create(&adminv1.Stream{Name: "rolled", Partitions: partitions})
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()

@@ -3,34 +3,37 @@
 package sim
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// After a torn write, the only replica is open before it leads and has applied its last records.
-func TestOnlyReplicaServesEveryAckAfterATornWrite(t *testing.T) {
-	for _, nodes := range []int{1, 3} {
-		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			w := newCluster(t, nodes)
-			w.create(&adminv1.Stream{Name: "a", Replicas: 1})
-			c, m := w.connect(client.WithBackoff(time.Millisecond, 5*time.Millisecond)), w.leader("a")
-			for round := range 8 {
-				acked := must(c.Publish(w.ctx, client.Message{Subject: "a"}))
-				crashed := m.crashAtStep(1+round%2, true)
-				c.PublishAsync(w.ctx, client.Message{Subject: "a", Value: make([]byte, 30_000)}, nil)
-				w.until("the power is cut", crashed)
-				m.disk.OnStep = nil
-				m.start()
-				got := must(c.Fetch(w.ctx, "a", 0, client.FromFirst(), client.Linearizable()))
-				if got.HighWatermark <= acked.Offset {
-					t.Fatalf("the read ends at offset %d, but %d was acked", got.HighWatermark, acked.Offset)
-				}
-				w.await("recovery", patience, w.settled)
-			}
-		})
+// With a learner, the only voter is open before it leads and has applied its last records.
+func TestOnlyVoterServesEveryAckAfterACrashInAMove(t *testing.T) {
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.MoveRate = 1 << 20 }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 1})
+	c, m := w.connect(), w.leader("a")
+	for range 8 {
+		must(c.Publish(w.ctx, client.Message{Subject: "a", Value: make([]byte, 500_000)}))
+	}
+	target := w.machines[m.id%3]
+	w.ok(m.node().Catalog.MoveReplicas(w.ctx, []cluster.Move{{Group: 1, Target: []uint64{uint64(target.id)}}}), "move")
+	w.catch("the target is a learner", patience, time.Millisecond, func() bool {
+		return len(m.node().Replicas.Partitions.Group(1).Raft.Group().Members()) == 2
+	})
+	target.kill()
+	for range 5 {
+		acked := must(c.Publish(w.ctx, client.Message{Subject: "a"}))
+		m.cutPower()
+		m.start()
+		if got := must(c.Fetch(w.ctx, "a", 0, client.FromFirst(), client.Linearizable())); got.HighWatermark != acked.Offset+1 {
+			t.Errorf("the read ends before offset %d, but %d was acked", got.HighWatermark, acked.Offset)
+		}
 	}
 }
