@@ -186,7 +186,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 				do("Give records with long delays a stream of their own, or give the stream more partitions.")
 		}
 		if len(blocked) > 0 {
-			s.explainRecord(f, c, blocked[0])
+			s.explainRecord(f, c, blocked)
 		}
 		f.do("See where it is full:", "consumer", "show", c.Name)
 	case len(blocked) > 0 && failures.allFail(c, blocked):
@@ -275,15 +275,15 @@ func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked 
 		level = levelWarning
 	}
 	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.", c.Name, p.Oldest.Offset, p.Stream, p.Partition)
-	s.explainRecord(f, c, p)
+	s.explainRecord(f, c, blocked)
 	if f.because("The queue has %s.", s.left(c)); len(blocked) > 1 {
 		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", c.Name)
 	}
 }
 
-// explainRecord says why the oldest record of a queue is not finished, and what helps.
-func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.ConsumerPartition) {
-	r := p.Oldest
+// explainRecord says why the oldest record of the first blocked partition is not finished, and what helps.
+func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) {
+	p, r := blocked[0], blocked[0].Oldest
 	f.because("%s.", DescribeRecord(r))
 	if len(r.Key) > 0 {
 		f.because("Later records with this key wait for it.")
@@ -294,6 +294,9 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.Con
 		return
 	case r.Failures == 0:
 		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
+		if len(blocked) > 1 { // it may only have prefetched this record
+			return
+		}
 	case c.Queue.MaxDeliveries == 0:
 		f.because("The queue redelivers a failing record without limit.").do("Fix the worker. The queue then continues by itself.")
 	default:
