@@ -2,6 +2,7 @@ package tier
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,11 @@ func Make(log *storage.Log, first, to storage.Offset, now time.Time) (Chunk, []b
 func MakeAround(log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error) (Chunk, []byte, error) {
 	var out bytes.Buffer
 	var w *archive.Writer
+	var last int64 // a chunk without records has an age too, so that retention does not delete it at once
 	add := func(e storage.Entry, _ uint32) error {
+		if last = e.Time; raft.BatchCount(e) == 0 { // a recovery, a restore or a mirror has left its offsets free
+			return nil
+		}
 		return w.Add(&wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(e)})
 	}
 	deleted := raft.Thinning{Keep: func(o storage.Offset, _ *wire.Record) bool { return o >= first }, All: true}
@@ -70,7 +75,7 @@ func MakeAround(log *storage.Log, first, to storage.Offset, now time.Time, damag
 	if err != nil {
 		return Chunk{}, nil, err
 	}
-	return Chunk{First: storage.Offset(sum.First), End: storage.Offset(sum.End), Mark: now.UnixMilli(), Time: int64(sum.LastTime), Bytes: sum.Bytes}, out.Bytes(), nil
+	return Chunk{First: storage.Offset(sum.First), End: storage.Offset(sum.End), Mark: now.UnixMilli(), Time: cmp.Or(int64(sum.LastTime), last), Bytes: sum.Bytes}, out.Bytes(), nil
 }
 
 // Store stores the object of a chunk, reads it back and compares it. It returns nil only if the store has exactly these bytes. After an
