@@ -163,7 +163,7 @@ func cleanIn(replicas map[raft.ServerID]*replica.ErasureProgress) (ids []string)
 }
 
 // copiesOf returns the servers that may have records of a partition on their disks. A replica that moves away leaves the Raft group first, and
-// removes its data later. Until then the catalog names its node.
+// removes its data later. Until then the catalog names its node. A node that a recovery has given up never returns with its disk.
 func (jb *Jobs) copiesOf(p *replica.Partition) (servers []raft.ServerID) {
 	for _, m := range p.Raft.Group().Members() {
 		servers = append(servers, m.Server)
@@ -171,7 +171,7 @@ func (jb *Jobs) copiesOf(p *replica.Partition) (servers []raft.ServerID) {
 	state := jb.Catalog.State()
 	if at := p.PlaceIn(state); at != nil && jb.Clustered {
 		for _, id := range slices.Concat(at.Nodes, at.Leaving) {
-			if m := state.Nodes[id]; m != nil {
+			if m := state.Nodes[id]; m != nil && !state.GivenUp(id) {
 				servers = append(servers, m.Server())
 			}
 		}
