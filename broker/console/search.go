@@ -24,8 +24,9 @@ const (
 
 // found is logapi.Found for the page.
 type found struct {
-	Hits []hit             `json:"hits"`
-	Next map[uint32]uint64 `json:"next"`
+	Hits   []hit             `json:"hits"`
+	Next   map[uint32]uint64 `json:"next"`
+	Losses []logapi.Loss     `json:"losses,omitempty"`
 }
 
 type hit struct {
@@ -37,11 +38,12 @@ type hit struct {
 
 func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
 	q.Patience = searchPatience
+	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
 	got, err := c.log.Search(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next}
+	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses}
 	for i, h := range got.Hits {
 		out.Hits[i] = hit{message{h.Record}, h.ValueBytes, h.ValueStart, h.KeyBytes}
 	}

@@ -54,6 +54,8 @@ type Search struct {
 	Limit int               `json:"limit"` // records, 1 to mostFound
 	// Whole asks for one record with its headers and all its bytes.
 	Whole bool `json:"whole"`
+	// PastLosses continues after lost records, and lists them in Found.Losses. Otherwise they end the search with an error.
+	PastLosses bool `json:"-"`
 	// Patience is how long the search goes on if it finds too few records. It always makes one step in each partition.
 	Patience time.Duration `json:"-"`
 }
@@ -64,6 +66,17 @@ type Found struct {
 	Hits []Hit
 	// Next is Search.At for the next page. It has only the partitions with offsets that the search has not passed.
 	Next map[uint32]uint64
+	// Losses has the lost records that the search has met. A later page can repeat them.
+	Losses []Loss
+}
+
+// Loss is a range of records that no replica can read.
+type Loss struct {
+	Partition uint32 `json:"partition"`
+	End       uint64 `json:"end"` // the first offset after them
+	Message   string `json:"message"`
+
+	from uint64 // the lowest offset at which the search has met it
 }
 
 // Hit is a record that a search has found. Unless the search asks for a whole record, it is a preview: it has only the headers in
@@ -228,6 +241,7 @@ func (q *Search) merge(scans []*scan) *Found {
 		out.Hits, first.hits = append(out.Hits, first.hits[0]), first.hits[1:]
 	}
 	for _, sc := range scans {
+		out.Losses = append(out.Losses, sc.losses...)
 		switch {
 		case len(sc.hits) > 0 && q.Backward:
 			out.Next[sc.number] = sc.hits[0].Offset + 1
@@ -258,6 +272,7 @@ type scan struct {
 	number     uint32
 	start, end uint64 // the offsets that the scan has not passed
 	hits       []Hit  // in the order of the search
+	losses     []Loss
 }
 
 // Sizes of the steps. The first fetch is small, as most searches have no filter and need few records.
@@ -276,12 +291,15 @@ func (sc *scan) run(ctx context.Context) error {
 func (sc *scan) forward(ctx context.Context) error {
 	if len(sc.At) == 0 && !sc.Time.IsZero() {
 		got, err := sc.fetch(ctx, client.FromTime(sc.Time), 1)
-		if err != nil {
+		switch end, lost := sc.passLoss(sc.start, err); {
+		case lost:
+			sc.start = end
+		case err != nil:
 			return err
-		}
-		sc.start = got.Next
-		if len(got.Records) > 0 {
+		case len(got.Records) > 0:
 			sc.start = got.Records[0].Offset
+		default:
+			sc.start = got.Next
 		}
 	}
 	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit; size = wire.MaxBatch {
@@ -337,6 +355,9 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
 		return nil, e.Value, nil // retention has deleted the records meanwhile
 	}
+	if end, lost := sc.passLoss(from, err); lost {
+		return nil, end, nil
+	}
 	if err != nil {
 		return nil, 0, err
 	}
@@ -355,6 +376,22 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 		}
 	}
 	return records, got.Next, nil
+}
+
+// passLoss reports whether a fetch at from has met a loss that the search passes. It notes the loss, and returns its end.
+func (sc *scan) passLoss(from uint64, err error) (end uint64, lost bool) {
+	e, ok := errors.AsType[*client.Error](err)
+	lost = ok && e.Code == wire.CodeDataLoss && !e.Retriable && e.Value > from
+	if !lost || !sc.PastLosses {
+		return 0, false
+	}
+	loss := Loss{Partition: sc.number, End: e.Value, Message: e.Message, from: from}
+	if i := slices.IndexFunc(sc.losses, func(l Loss) bool { return l.End == loss.End }); i < 0 {
+		sc.losses = append(sc.losses, loss)
+	} else if from < sc.losses[i].from { // the message names the offsets from there on
+		sc.losses[i] = loss
+	}
+	return loss.End, true
 }
 
 func (q *Search) fits(r *client.Record) bool {

@@ -116,8 +116,8 @@ func (w *gapWorld) checkWeb() {
 	}{
 		{"GET", "/v1/records/a/0?from=10", "", w.stored[10:], false},
 		{"GET", "/v1/events/a?from=first", "", w.stored, true},
-		{"POST", "/console/api/Search", `{"stream":"a","limit":50}`, w.stored, false},
-		{"POST", "/console/api/Search", `{"stream":"a","limit":50,"backward":true}`, w.stored, false},
+		{"POST", "/console/api/Search", `{"stream":"a","limit":50}`, w.stored, true},
+		{"POST", "/console/api/Search", `{"stream":"a","limit":50,"backward":true}`, w.stored, true},
 	} {
 		text := w.web(r.method, r.path, r.body)
 		got, told := slices.Sorted(slices.Values(offsetsInJSON(text))), strings.Contains(text, "were lost")

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/logapi"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const notInConsole = "the console publishes single records, and deletes nothing"
@@ -121,7 +122,8 @@ type page struct {
 			Value  []byte
 		}
 	}
-	Next map[uint32]uint64
+	Next   map[uint32]uint64
+	Losses []logapi.Loss
 }
 
 // ask makes a call, and decodes its answer.
@@ -138,12 +140,17 @@ func (b *browser) search(c *cell, q logapi.Search) (found page, err error) {
 	return found, err
 }
 
-// readAll returns the values that contain a text, from all pages.
+// readAll returns the values that contain a text, from all pages. It returns a loss as an error, at its place.
 func (b *browser) readAll(c *cell, text string) (got []string, err error) {
 	for q := (logapi.Search{Stream: c.name, Text: []byte(text), Limit: 100}); ; {
 		found, err := b.search(c, q)
 		for _, hit := range found.Hits {
-			got = append(got, values(hit.Record.Value)...)
+			if len(found.Losses) == 0 || hit.Record.Offset < found.Losses[0].End {
+				got = append(got, values(hit.Record.Value)...)
+			}
+		}
+		if len(found.Losses) > 0 {
+			return got, fmt.Errorf("%s (%s)", found.Losses[0].Message, idOf(wire.CodeDataLoss))
 		}
 		if q.At = found.Next; err != nil || len(q.At) == 0 {
 			return got, err
