@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -76,12 +77,19 @@ func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) 
 // NoteCopiedGap is called before a restore or a mirror leaves the offsets [start, end) free. If they look like the gap of
 // a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
 func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) error {
-	const longest = 1 << 48 // a partition refuses more at once
-	if length := end - min(start, end); length < recoveryStep/2 || length > longest || c.State().AllRead(FormatKnownLosses) != nil {
+	if !looksSkipped(start, end) || c.State().AllRead(FormatKnownLosses) != nil {
 		return nil
 	}
 	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource, Dismissed: true}}})
 	return err
+}
+
+// looksSkipped reports whether the free offsets [start, end) are the gap of a recovery, or what retention has left of one.
+func looksSkipped(start, end uint64) bool {
+	const longest = 1 << 48 // a partition refuses more at once
+	length := end - min(start, end)
+	whole, rest := length >= recoveryStep/2, length > math.MaxUint32 && start/recoveryStep < end/recoveryStep
+	return (whole || rest) && length <= longest
 }
 
 // ReportCopiedLoss records offsets that a restore has left free as an open loss.

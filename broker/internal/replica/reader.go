@@ -74,8 +74,15 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	if err != nil {
 		return c, false
 	}
-	r.next = uint64(r.log.Position())
+	r.advance(uint64(r.log.Position()), limit)
 	return Chunk{entries, from, limit}, true
+}
+
+// advance moves to the end of a read. It does not stop inside skipped offsets, because a mirror that gets them in pieces
+// takes them for removed records.
+func (r *Reader) advance(next, limit uint64) {
+	r.next = next
+	r.next = max(next, min(r.pastGap(), limit))
 }
 
 // Next returns about maxBytes of the records from Position up to limit, and moves past them. Offsets may have no record, so Position can rise without a
@@ -119,7 +126,7 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
 		return Chunk{}, err
 	}
-	if r.next = max(from, next); r.part.Latest != nil && !r.survey {
+	if r.advance(max(from, next), limit); r.part.Latest != nil && !r.survey {
 		r.part.Latest.NoteRead(from, r.next)
 	}
 	return Chunk{entries, from, limit}, nil

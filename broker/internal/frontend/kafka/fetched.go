@@ -23,7 +23,7 @@ type fetched struct {
 
 	// The last batch.
 	position, before  int    // bytes and records before it
-	base              uint64 // offset
+	base, last        uint64 // offsets of its first and last record
 	baseTime, maxTime int64
 }
 
@@ -61,7 +61,7 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	for _, h := range r.Headers {
 		b = appendBytes(appendBytes(b, h.Name), h.Value)
 	}
-	f.b, f.count, f.maxTime = b, f.count+1, max(f.maxTime, r.Time)
+	f.b, f.count, f.last, f.maxTime = b, f.count+1, offset, max(f.maxTime, r.Time)
 	return true
 }
 
@@ -88,8 +88,12 @@ func (f *fetched) finish(start, end uint64) []byte {
 	return f.b
 }
 
-// seal fills in the header of the last batch, which covers the offsets below end.
+// seal fills in the header of the last batch, which covers the offsets below end. If it cannot reach that far, it
+// ends with its last record: the client then passes the gap in one piece, and commits no offset inside it.
 func (f *fetched) seal(end uint64) {
+	if end-1-f.base > math.MaxInt32 {
+		end = f.last + 1
+	}
 	b, be := f.b[f.position:], binary.BigEndian
 	if f.appendTime && f.count > 0 {
 		be.PutUint16(b[atAttributes:], attrLogAppendTime)
@@ -98,7 +102,7 @@ func (f *fetched) seal(end uint64) {
 	be.PutUint32(b[atLength:], uint32(len(b)-atLeaderEpoch))
 	be.PutUint32(b[atLeaderEpoch:], math.MaxUint32)
 	b[atMagic] = magic
-	be.PutUint32(b[atLastDelta:], uint32(min(end-1-f.base, math.MaxInt32)))
+	be.PutUint32(b[atLastDelta:], uint32(end-1-f.base))
 	be.PutUint64(b[atBaseTime:], uint64(f.baseTime))
 	be.PutUint64(b[atMaxTime:], uint64(f.maxTime))
 	for i := atProducer; i < atCount; i++ { // producer, epoch and sequence are -1

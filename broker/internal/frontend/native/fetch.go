@@ -187,8 +187,14 @@ func (f *fetch) empty() {
 	s.out = wire.EndRecords(out, at)
 }
 
-// failed implements sink.
-func (f *fetch) failed(_ *cursor, err error, _ bool) bool {
+// failed implements sink. The client takes a loss to begin at the offset that it has asked for. So if the cursor has
+// passed offsets without a wanted record, the answer says only that.
+func (f *fetch) failed(c *cursor, err error, passed bool) bool {
+	if lost := replica.Unread(err); passed && lost.Why == replica.Lost && lost.Start > c.announced {
+		c.next = lost.Start
+		f.empty()
+		return false
+	}
 	s := f.session
 	we := s.server.WireError(err)
 	f.code = we.Code
