@@ -84,6 +84,12 @@ func (o *osFile) datasync() error {
 	}
 }
 
+// IsXFS reports whether the file system is known to be XFS.
+func (o *osFS) IsXFS() bool {
+	var st unix.Statfs_t
+	return unix.Statfs(o.root.Name(), &st) == nil && st.Type == unix.XFS_SUPER_MAGIC
+}
+
 func space(d *os.File) (free, total int64, err error) {
 	var st unix.Statfs_t
 	if err := unix.Fstatfs(int(d.Fd()), &st); err != nil {

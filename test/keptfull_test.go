@@ -19,8 +19,8 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// keepFull fills a volume, and then takes all that becomes free every 5 ms. stop gives the space back.
-func keepFull(t *testing.T, v *harness.Volume) (stop func()) {
+// keepFull fills a volume, and then takes all that becomes free, at an interval. stop gives the space back.
+func keepFull(t *testing.T, v *harness.Volume, every time.Duration) (stop func()) {
 	ballast, growing := filepath.Join(v.Dir(), "ballast"), filepath.Join(v.Dir(), "growing")
 	fill(t, ballast, v.Free()-8<<20)
 	f, err := os.Create(growing)
@@ -40,7 +40,7 @@ func keepFull(t *testing.T, v *harness.Volume) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var taking sync.WaitGroup
 	taking.Go(func() {
-		for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
+		for tick := time.Tick(every); ctx.Err() == nil; <-tick {
 			take()
 		}
 	})
@@ -65,7 +65,11 @@ func TestDiskKeptFull(t *testing.T) {
 	}
 }
 
-func diskKeptFull(t *testing.T, v *harness.Volume, restarts bool) {
+func diskKeptFull(t *testing.T, v *harness.Volume, supported bool) {
+	partitions, every := 1, 5*time.Millisecond
+	if supported {
+		partitions, every = 50, time.Millisecond
+	}
 	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(v.Dir(), "data"), Env: harness.ClusterEnv()})
 	check := func(_ any, err error) {
 		t.Helper()
@@ -83,12 +87,12 @@ func diskKeptFull(t *testing.T, v *harness.Volume, restarts bool) {
 	poll(t, s, "waiting for the reserve", whole)
 	c := harness.Connect(t, s.Address())
 	for _, name := range []string{"kept", "gone0", "gone1", "gone2"} {
-		check(c.CreateStream(harness.Context(t), client.StreamConfig{Name: name}))
+		check(c.CreateStream(harness.Context(t), client.StreamConfig{Name: name, Partitions: partitions}))
 		check(c.Publish(harness.Context(t), client.Message{Subject: name, Value: []byte(name)}))
 	}
-	stop := keepFull(t, v)
+	stop := keepFull(t, v, every)
 	for i, end := range []func(){nil, s.Kill, s.Stop} {
-		if end != nil && restarts {
+		if end != nil && supported {
 			end()
 			s.Start()
 		}
@@ -99,7 +103,7 @@ func diskKeptFull(t *testing.T, v *harness.Volume, restarts bool) {
 		check(nil, c.DeleteStream(harness.Context(t), fmt.Sprint("gone", i), true))
 		poll(t, s, "waiting for the purge", func() bool {
 			logs, _ := os.ReadDir(filepath.Join(s.Dir(), "partitions"))
-			return len(logs) == 3-i
+			return len(logs) == (3-i)*partitions
 		})
 		read := harness.Command{Args: []string{harness.Binary(t, harness.Plain),
 			"sub", "kept", "--from", "first", "--no-follow", "--server", s.Address()}}

@@ -34,7 +34,8 @@ type reserve struct {
 	space atomic.Pointer[Space] // is told when the disk is full; nil at first
 	drawn atomic.Bool           // since the file last grew
 
-	mu sync.Mutex // held while the file changes, and until the write that has drawn on it is done
+	mu        sync.Mutex // held while the file changes, and until the write that has drawn on it is done
+	hasSpares bool       // no spare file is missing; guarded by mu
 }
 
 // retry calls write until it finds space or the reserve is used up. write must be repeatable. A sync is not, because
@@ -54,8 +55,10 @@ func (r *reserve) retry(write func() error) error {
 }
 
 // lend is retry for a change of a directory. It draws much, and at once takes back what is left.
-func (r *reserve) lend(change func() error) error {
-	err := change()
+func (r *reserve) lend(change func() error) error { return r.lendAfter(change(), change) }
+
+// lendAfter is lend after a first attempt with the result err.
+func (r *reserve) lendAfter(err error, change func() error) error {
 	if !r.needed(err) {
 		return err
 	}
@@ -146,8 +149,11 @@ func (dk *Disk) keepReserve() error {
 			zap.Int64("left", have))
 	}
 	plenty := !d.Full && d.Free > d.Floor+4*size+2*wal.Bytes
-	if size > 0 && have < size+wal.Bytes && plenty {
-		return r.grow(size + wal.Bytes)
+	if size == 0 || !plenty {
+		return nil
 	}
-	return nil
+	if err = r.makeSpares(); have < size+wal.Bytes {
+		err = errors.Join(err, r.grow(size+wal.Bytes))
+	}
+	return err
 }

@@ -16,8 +16,9 @@ func (d *Dir) withoutReserve() *Dir {
 	return d
 }
 
-func (r reserveFS) Create(name string) (f storage.File, err error) {
-	if r.reserve.lend(func() error { f, err = r.FS.Create(name); return err }) != nil {
+func (r reserveFS) Create(name string) (storage.File, error) {
+	f, err := r.reserve.create(name)
+	if err != nil {
 		return nil, err
 	}
 	return &reserveUser{f, r.reserve}, nil
