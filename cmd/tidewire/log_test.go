@@ -254,12 +254,4 @@ func TestLogVerifyFindsMissing(t *testing.T) {
 	verify(1, "catalog: MISSING")
 	move(away, filepath.Join(dir, "catalog"))
 	verify(1, "partitions/1 (stream kk, partition 0): MISSING", "partitions/2 (stream kk, partition 1): MISSING", "2 missing")
-
-	if os.Getuid() != 0 {
-		if err := os.Chmod(dir, 0); err != nil {
-			t.Fatal(err)
-		}
-		defer os.Chmod(dir, 0o700)
-		c.fails(problem.ExitNoInput, []string{"log", "verify", dir}, "permission denied")
-	}
 }

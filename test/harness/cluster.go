@@ -46,7 +46,7 @@ func NewCluster(t testing.TB, cfg ClusterConfig) *Cluster {
 		cfg.Nodes = 3
 	}
 	if cfg.Switch != nil && secure() {
-		t.Skip("a switch cannot tell which node has dialled if the nodes use TLS")
+		t.Fatal("a switch cannot tell which node has dialled if the nodes use TLS: run this test without TIDEWIRE_TLS")
 	}
 	c := &Cluster{t: t, cfg: cfg}
 	for range cfg.Nodes {
