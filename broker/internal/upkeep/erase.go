@@ -35,6 +35,8 @@ type eraseAnswer struct {
 	Erasures []admin.Erasure `json:"erasures,omitempty"`
 	Removals uint64          `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
 	Refused  *wire.Error     `json:"refused,omitempty"`  // why the node did not do all; nil: it did
+	// DeletesUncovered is false in the answer of an older version, which lacks DeleteUncovered.
+	DeletesUncovered bool `json:"deletes_uncovered,omitempty"`
 }
 
 // eraseHere answers for the partitions that this node leads.
@@ -49,6 +51,7 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		}
 		return a, nil
 	}
+	a.DeletesUncovered = true
 	var parts []*replica.Partition
 	for key, p := range jb.replicas.Partitions.All() {
 		if key.Stream == r.Stream && !p.Gone.Load() && p.Raft.IsLeader() && (r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number) {
@@ -125,7 +128,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Eras
 				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
 		}
 	}
-	if sparesOlder := r.Partition != nil || r.Subject != ""; sparesOlder {
+	if sparesOlder(r) {
 		if err := jb.DeleteUncovered(ctx, p, r, out.Below); err != nil {
 			return out, err
 		}
@@ -240,11 +243,35 @@ func (jb *Jobs) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, erro
 			return here.Erasures, err
 		}
 	}
+	if err := jb.checkLeaderVersions(ctx, e); err != nil {
+		return nil, err
+	}
 	if e.Partition == nil && !e.Check {
 		jb.prepare(ctx, e)
 	}
 	all, err := jb.everywhere(ctx, request)
 	return all.Erasures, err
+}
+
+// sparesOlder reports whether an erasure can take a record of a key and leave an older one.
+func sparesOlder(e *admin.Erase) bool { return e.Partition != nil || e.Subject != "" }
+
+// checkLeaderVersions refuses an erasure with which a leader of an older version could uncover values of scattered keys.
+func (jb *Jobs) checkLeaderVersions(ctx context.Context, e admin.Erase) (err error) {
+	state := jb.Catalog.State()
+	if st := state.Streams[e.Stream]; st == nil || !replica.Scattered(st) || !sparesOlder(&e) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime) // a node that hangs must leave time for the erasure
+	defer cancel()
+	e.Check, e.Count = true, false
+	for r := range peer.AskAll[eraseAnswer](ctx, jb.peers, jb.peers.Everyone(state), peer.AskErase, eraseRequest{Stream: e.Stream, Begin: &e}) {
+		if len(r.Reply.Led) > 0 && !r.Reply.DeletesUncovered {
+			err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("older values of keys could return, because node %d leads "+
+				"partition %d with an older version: upgrade it, or purge all partitions by key or by time", r.Node, r.Reply.Led[0])}
+		}
+	}
+	return err
 }
 
 // prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this

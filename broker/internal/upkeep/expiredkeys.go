@@ -25,8 +25,10 @@ func endsExpiry(st *cluster.Stream, u *cluster.StreamUpdate) bool {
 // purgeExpired deletes the records that are past the maximum age, in all partitions up to the same time.
 func (jb *Jobs) purgeExpired(ctx context.Context, st *cluster.Stream) error {
 	now, trusted := jb.Now()
-	if !trusted { // the update may be how an operator saves the records from a wrong clock
-		return nil
+	if !trusted { // a wrong clock would delete values that have not expired
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "the stream was not changed, because its expired values would return, and the node deletes none while it " +
+				"distrusts its clock: correct the clock if it is wrong, and use another node or wait for streams.clock-settle"}
 	}
 	before := wire.Start{From: wire.FromTime, Value: uint64(max(now.Add(-st.Retention.MaxAge).UnixMilli(), 0))}
 	e := admin.Erase{ID: unwatched + rand.Text(), Stream: st.ID, Before: &before}
