@@ -335,54 +335,27 @@ func (kv *KV) Keys(ctx context.Context) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		keys, err := kv.keysIn(ctx, st)
+		keys, err := kv.versionsIn(ctx, st)
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue
 		}
-		return keys, err
+		maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
+		return slices.Sorted(maps.Keys(keys)), err
 	}
-}
-
-func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
-	keys := make(map[string]keyVersion)
-	for partition := range *st.producers.Load() {
-		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable, Filter: kv.name, Newest: true, KeysOnly: true}
-		for more := true; more; {
-			got, err := kv.c.read(ctx, st, &m)
-			if err != nil {
-				return nil, err
-			}
-			records, err := got.decode(st, m.Start.Value)
-			if err != nil {
-				return nil, err
-			}
-			for i := range records.Records {
-				r := &records.Records[i]
-				if string(r.Subject) != kv.name || len(r.Key) == 0 { // an older node sends all subjects
-					continue
-				}
-				v := st.versionOf(r)
-				if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
-					keys[string(r.Key)] = v
-				}
-			}
-			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
-		}
-	}
-	maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
-	return slices.Sorted(maps.Keys(keys)), nil
 }
 
 // Watch yields the current value of each key, in the order of the keys, and then every change, until ctx ends. If keys
 // are given, it yields only these. It first reads the whole stream, and keeps the values in memory until it has yielded
-// them.
+// them. Their keys stay in memory.
 //
 // An empty slice of keys is the same as none, and matches all keys. For a list that may be empty, use WatchKeys.
 //
 // To learn where the current values end, use MarkCaughtUp.
 //
-// If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later.
+// If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later. It does the same
+// for a key that is gone without a tombstone, as after a pause of a day. It looks for those with the first record after
+// every 12 hours, and then waits for all partitions.
 //
 // The errors are those of Subscription.All. If one comes before the current values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
@@ -411,12 +384,8 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 			return
 		}
 		defer sub.Close()
-		expiring := newExpiries()
-		order := &keyOrder{stream: st, wanted: wanted, recent: make(map[string]keyVersion)}
-		present, err := presentValues(ctx, sub, order, expiring)
-		if order.live = true; err == nil {
-			err = kv.dropPastMaxAge(ctx, st, present)
-		}
+		w := newWatcher(kv, st, sub, wanted)
+		present, err := w.present(ctx)
 		if err != nil {
 			yield(KVEntry{}, err)
 			return
@@ -426,59 +395,10 @@ func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KV
 				return
 			}
 		}
-		if kv.marks && !yield(KVEntry{CaughtUp: true}, nil) {
-			return
-		}
-		for changes(ctx, sub, order, expiring, yield) {
-			if deletion, ok := expiring.take(ctx, kv); ok && !yield(deletion, nil) {
-				return
-			}
+		if !kv.marks || yield(KVEntry{CaughtUp: true}, nil) {
+			w.follow(ctx, yield)
 		}
 	}
-}
-
-// changes yields the wanted records of a subscription, until a value may have expired. It reports whether the watch goes on.
-func changes(ctx context.Context, sub *Subscription, order *keyOrder, expiring *expiries, yield func(KVEntry, error) bool) (more bool) {
-	waiting, cancel := expiring.untilNext(ctx)
-	defer cancel()
-	for rec, err := range sub.All(waiting) {
-		switch {
-		case errors.Is(err, errExpiryDue):
-			return true
-		case err != nil:
-			if !yield(KVEntry{}, err) {
-				return false
-			}
-		case order.takes(&rec):
-			e := order.stream.entryOf(&rec)
-			first := expiring.note(&rec, e.Revision)
-			if more := yield(e, nil); first || !more {
-				return more
-			}
-		}
-	}
-	return false
-}
-
-// presentValues reads what a subscription has now, and returns the value of each wanted key.
-func presentValues(ctx context.Context, sub *Subscription, order *keyOrder, expiring *expiries) (map[string]KVEntry, error) {
-	present := make(map[string]KVEntry)
-	for rec, err := range sub.CatchUp(ctx) {
-		if err != nil {
-			return nil, err
-		}
-		if !order.takes(&rec) {
-			continue
-		}
-		e := order.stream.entryOf(&rec)
-		expiring.note(&rec, e.Revision)
-		if e.Deleted {
-			delete(present, e.Key)
-		} else {
-			present[e.Key] = e
-		}
-	}
-	return present, nil
 }
 
 func (kv *KV) subscribe(ctx context.Context) (*stream, *Subscription, error) {

@@ -55,9 +55,7 @@ func (x *expiries) Pop() any {
 // note takes the next record of a key. It reports whether that expires before all others.
 func (x *expiries) note(r *Record, revision uint64) (first bool) {
 	x.stored[r.Partition] = r.Stored()
-	if e := x.byKey[string(r.Key)]; e != nil {
-		heap.Remove(x, e.index)
-	}
+	x.forget(string(r.Key))
 	if r.raw == nil || r.raw.TTL() == 0 || deletes(r) {
 		return false
 	}
@@ -68,6 +66,12 @@ func (x *expiries) note(r *Record, revision uint64) (first bool) {
 		due: time.Now().Add(left + expiryPause)}
 	heap.Push(x, e)
 	return e.index == 0
+}
+
+func (x *expiries) forget(key string) {
+	if e := x.byKey[key]; e != nil {
+		heap.Remove(x, e.index)
+	}
 }
 
 var errExpiryDue = errors.New("tidewire: a value may have expired")

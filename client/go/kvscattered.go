@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 
@@ -169,20 +168,6 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 		return 0, err
 	}
 	return st.revision(m.Key, ack.Partition, ack.Offset), nil
-}
-
-// dropPastMaxAge removes the values of a scattered bucket that are older than its MaxAge. Retention may have deleted their
-// tombstones in other partitions. The nodes decide that, by their clocks.
-func (kv *KV) dropPastMaxAge(ctx context.Context, st *stream, present map[string]KVEntry) error {
-	if st.maxAge.Load() == 0 || !st.scattered.Load() { // CatchUp has just refreshed both
-		return nil
-	}
-	keys, err := kv.Keys(ctx)
-	maps.DeleteFunc(present, func(key string, _ KVEntry) bool {
-		_, listed := slices.BinarySearch(keys, key)
-		return !listed
-	})
-	return err
 }
 
 // keyOrder chooses the records of a watch. Partitions arrive in any order, so a record may follow a newer one of its key.

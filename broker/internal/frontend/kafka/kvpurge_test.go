@@ -1,6 +1,7 @@
 package kafka_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -73,7 +74,8 @@ func TestErasedSubjectUncoversNoHistory(t *testing.T) {
 	b.has("")
 }
 
-func TestLongerMaxAgeUncoversNoOlderValue(t *testing.T) {
+// agedBucket returns a bucket in which only the maximum age hides an older value of the key "k".
+func agedBucket(t *testing.T) *bucket {
 	b := newBucket(t, true)
 	restore := func(shift uint32, base uint64, age time.Duration, key string) {
 		run := wire.Run{Base: base, Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()),
@@ -92,6 +94,37 @@ func TestLongerMaxAgeUncoversNoOlderValue(t *testing.T) {
 	update(cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
 	b.purge() // as retention does
 	nodetest.Eventually(t, "the clock is trusted", func() bool { return b.n.Disk.Trusted.Load() != nil })
-	update(cluster.StreamUpdate{Retention: &wire.Retention{}})
+	return b
+}
+
+func (b *bucket) removeMaxAge() error {
+	_, err := nodetest.Operator(b.n).UpdateStream(b.t.Context(), "users", cluster.StreamUpdate{Retention: &wire.Retention{}}, false)
+	return err
+}
+
+func TestLongerMaxAgeUncoversNoOlderValue(t *testing.T) {
+	b := agedBucket(t)
+	b.must(b.removeMaxAge())
 	b.has("")
+}
+
+func TestLongerMaxAgeWaitsForATrustedClock(t *testing.T) {
+	b := agedBucket(t)
+	b.ahead.Add(int64(10 * time.Minute))
+	if e, is := errors.AsType[*wire.Error](b.removeMaxAge()); !is || e.Code != wire.CodeOverloaded {
+		t.Errorf("the update after a jump of the clock: %v", e)
+	}
+	b.has("")
+}
+
+func TestTombstoneWithAnotherSubjectHidesTheValue(t *testing.T) {
+	b := newBucket(t, false)
+	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
+	b.must(err)
+	b.produce(0, keyed("z", "last"))
+	for shift := range uint32(2) { // in the partition of the value, and in another one
+		b.produce(0, keyed("k", "old"))
+		b.produce(shift, onOtherSubject(kmsg.Record{Key: []byte("k")}))
+		b.has("")
+	}
 }

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// versionsIn returns the newest version of each key with the subject of the bucket, which may be a tombstone. It leaves
+// out the keys that a tombstone with another subject has deleted.
+func (kv *KV) versionsIn(ctx context.Context, st *stream) (map[string]keyVersion, error) {
+	keys := make(map[string]keyVersion)
+	err := kv.list(ctx, st, kv.name, func(r *Record, v keyVersion) {
+		if known, is := keys[string(r.Key)]; r.Subject == kv.name && (!is || v.replaces(known)) { // an older node sends all subjects
+			keys[string(r.Key)] = v
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !st.scattered.Load() { // within one partition, the node compares the subjects
+		return keys, nil
+	}
+	for _, filter := range kv.otherFilters(st) {
+		err := kv.list(ctx, st, filter, func(r *Record, v keyVersion) {
+			if r.Subject != kv.name && v.deleted && v.replaces(keys[string(r.Key)]) {
+				delete(keys, string(r.Key))
+			}
+		})
+		if err != nil && !errors.Is(err, ErrDenied) { // a listing needs only the permission for the subject of the bucket
+			return nil, err
+		}
+	}
+	return keys, nil
+}
+
+// otherFilters returns what the stream captures besides the subject of the bucket.
+func (kv *KV) otherFilters(st *stream) (filters []string) {
+	kv.c.topology.mu.RLock()
+	defer kv.c.topology.mu.RUnlock()
+	for _, filter := range st.filters {
+		if filter != kv.name {
+			filters = append(filters, filter)
+		}
+	}
+	return filters
+}
+
+// list visits the newest record of each key in each partition, without its value, if it matches a filter.
+func (kv *KV) list(ctx context.Context, st *stream, filter string, visit func(*Record, keyVersion)) error {
+	for partition := range *st.producers.Load() {
+		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable,
+			Filter: filter, Newest: true, KeysOnly: true}
+		for more := true; more; {
+			got, err := kv.c.read(ctx, st, &m)
+			if err != nil {
+				return err
+			}
+			records, err := got.decode(st, m.Start.Value)
+			if err != nil {
+				return err
+			}
+			for i := range records.Records {
+				if r := &records.Records[i]; len(r.Key) > 0 {
+					visit(r, st.versionOf(r))
+				}
+			}
+			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
+		}
+	}
+	return nil
+}
