@@ -74,7 +74,7 @@ const mostRounds = 8
 func (b *creator) readConsumed(ctx context.Context, jobs []*job) error {
 	consumed := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return !j.stream.Consumed })
 	for range min(len(consumed), mostRounds) {
-		if err := each(ctx, b.Parallel, consumed, (*job).read); err != nil {
+		if err := each(ctx, b.Parallel, consumed, (*job).readChecked); err != nil {
 			return err
 		}
 		if b.Marks == nil {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidewire/tidewire/archive"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/keycopy"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -93,7 +94,7 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if c.Note == nil {
 		c.Note = func(string) {}
 	}
-	b := &creator{Creation: c, store: store, limit: rate.NewLimiter(rate.Inf, archive.MaxBlockBytes)}
+	b := &creator{Creation: c, store: store, started: time.Now().Round(0), limit: rate.NewLimiter(rate.Inf, archive.MaxBlockBytes)}
 	if c.Rate > 0 {
 		b.limit.SetLimit(rate.Limit(c.Rate))
 	}
@@ -145,7 +146,7 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 // the others, after their marks. So those are then read to their ends.
 func (b *creator) readAll(ctx context.Context, jobs []*job) error {
 	for len(jobs) > 0 {
-		if err := each(ctx, b.Parallel, jobs, (*job).read); err != nil {
+		if err := each(ctx, b.Parallel, jobs, (*job).readChecked); err != nil {
 			return err
 		}
 		purged := make(map[*Stream]bool)
@@ -174,6 +175,7 @@ func each[T any](ctx context.Context, parallel int, items []T, f func(T, context
 type creator struct {
 	*Creation
 	store   objects.Store
+	started time.Time
 	limit   *rate.Limiter
 	before  map[uint64]*earlier // by stream
 	gone    sync.Map            // ids of streams that were deleted meanwhile
@@ -462,7 +464,8 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 //
 // A stream that keeps the newest records of each key may remove a record below the mark meanwhile, because one above it has replaced it. The
 // backup would then lack the key. So if records are missing from an answer, the mark moves to where the partition ended at that time.
-func (j *job) read(ctx context.Context) error {
+// check gets the records of such a stream, and is otherwise nil.
+func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	p, at := j.part, j.from
 	o := output{job: j}
 	for skipped := j.toEnd; at < p.End || skipped; {
@@ -498,6 +501,11 @@ func (j *job) read(ctx context.Context) error {
 		for i := range got.Runs {
 			if err := o.add(ctx, &got.Runs[i], at); err != nil {
 				return err
+			}
+		}
+		if check != nil {
+			if err := check.Copied(0, got.Runs, at, min(got.Next, p.End)); err != nil {
+				return fmt.Errorf("%s: %w", j.where(), err)
 			}
 		}
 		at, skipped = max(at, got.Next), false

@@ -27,7 +27,7 @@ var rooms = map[string][]string{
 	"archive":               {"proto/wire"},
 	"storage":               {},
 	"objects":               {},
-	"backup":                {"archive", "objects", "client/go", "proto/wire"},
+	"backup":                {"archive", "objects", "client/go", "proto/wire", "internal/keycopy"},
 	"auth":                  {"proto/wire", "proto/creds"},
 	"auth/ca":               {"proto/creds"},
 	"raft":                  {"storage", "proto/wire"},
@@ -49,7 +49,8 @@ var rooms = map[string][]string{
 	"internal/problem":      {},
 	"internal/units":        {},
 	"internal/localcluster": {"proto/admin/v1"},
-	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/importnames", "internal/kafkarecord", "internal/streamsettings", "internal/kafkatopic"},
+	"internal/keycopy":      {"proto/wire"},
+	"internal/mirror":       {"internal/keycopy", "client/go", "proto/admin/v1", "proto/wire", "internal/importnames", "internal/kafkarecord", "internal/streamsettings", "internal/kafkatopic"},
 	"internal/applyplan":    {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile", "internal/streamsettings", "internal/kafkatopic"}, // of broker, only the parsers in broker/config
 	"internal/saved":        {"consumers", "proto/wire", "internal/importnames"},
 	"internal/yamlfile":     {},

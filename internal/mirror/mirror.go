@@ -44,6 +44,7 @@ type Mirror struct {
 	checked    string            // the session of the source in which the last records were compared; empty after an error
 	refused    string            // an origin that the target does not store
 	sent       map[string]string // by consumer: the settings that the target has got
+	keys       keyComparison
 	introduced bool
 	registered bool       // at the source; see register
 	fresh      bool       // this Mirror has created the target, and has not finished a round
@@ -229,7 +230,10 @@ const (
 // Once makes rounds until one succeeds.
 func (m *Mirror) Once(ctx context.Context) error {
 	for round := 1; ; round++ {
-		if err := m.Round(ctx); err == nil || lasting(err) || errors.Is(err, ErrNoMirror) || round == onceRounds || ctx.Err() != nil {
+		m.keys.due = time.Time{}
+		err := m.Round(ctx)
+		final := lasting(err) || errors.Is(err, ErrNoMirror) || errors.Is(err, ErrDeletedKeys)
+		if err == nil || final || round == onceRounds || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(oncePause)
@@ -283,10 +287,13 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if unlisted != nil {
 		return atSource(unlisted)
 	}
-	if err := m.copyConsumers(ctx, consumers); err != nil || !m.source.Consumed {
+	if err := m.copyConsumers(ctx, consumers); err != nil {
 		return err
 	}
-	return m.trim(ctx)
+	if m.source.Consumed {
+		return m.trim(ctx)
+	}
+	return m.checkKeys(ctx)
 }
 
 // look asks the source how it stands.

@@ -199,6 +199,9 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 	var message []byte
 	var records, latest, reach uint64 // of message
 	flush := func(end uint64) error {
+		if c.at+records != end {
+			c.keys.agree.Store(false)
+		}
 		if err := c.send(ctx, message, end, start); err != nil {
 			return err
 		}

@@ -357,7 +357,7 @@ func TestClusterMirrorNoticesDropped(t *testing.T) {
 	}
 }
 
-// A key whose deletion the source has removed before the mirror saw it comes back, and the user is told. A wrong source promotes nothing.
+// A key whose deletion the source has removed before the mirror saw it prevents the promotion. A wrong source promotes nothing.
 func TestClusterMirrorNoticesDeletedKey(t *testing.T) {
 	m, ctx := newMoving(t, 1), limited(t)
 	const sides = " --from nats://old:4222 --to new:7420"
@@ -371,7 +371,9 @@ func TestClusterMirrorNoticesDeletedKey(t *testing.T) {
 	other := newMoving(t, 1).old.nodes[0].url()
 	m.ends(m.start("tidewire mirror promote KV_b --yes --to new:7420 --from "+other), 1, "there is no such stream")
 	must(t, errors.Join(kv.Delete(ctx, "goes"), kv.PurgeDeletes(ctx, jetstream.DeleteMarkersOlderThan(-1))))
-	m.ends(m.start("tidewire mirror promote KV_b --yes"+sides), 0, "the target holds 1 message more than the source")
+	m.ends(m.start("tidewire mirror promote KV_b --yes"+sides), 1, `the source has deleted: "$KV.b.goes", 1 key in all`)
+	m.ends(m.start("tidewire stream purge KV_b --subject $KV.b.goes --yes --server new:7420"), 0, "KV_b")
+	m.ends(m.start("tidewire mirror promote KV_b --yes"+sides), 0, "no record is missing")
 }
 
 // The source loses its newest messages, as after a power cut, and gives their sequences to others.

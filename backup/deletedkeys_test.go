@@ -1,0 +1,53 @@
+package backup
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// put adds a value that fills an answer, or a tombstone.
+func (l *log) put(t *testing.T, key string, deleted bool) {
+	value, headers := make([]byte, 300<<10), []wire.Header(nil)
+	if deleted {
+		value, headers = nil, []wire.Header{{Name: []byte(wire.DeletedHeader)}}
+	}
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append("orders.new", []byte(key), value, headers, 1000); err != nil {
+		t.Fatal(err)
+	}
+	l.runs = append(l.runs, wire.Run{Base: l.end, Epoch: 3, Time: 1000, Batches: b.Finish(l.end, false)})
+	l.end++
+}
+
+func TestBackupHasNoValueWithoutItsTombstone(t *testing.T) {
+	for name, compacted := range map[string]func(reads int) bool{
+		"compaction during a pause":   func(reads int) bool { return reads >= 1 },
+		"one read at another replica": func(reads int) bool { return reads == 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			store, _ := directory(t)
+			source, restored := &log{id: 5}, &log{id: 6}
+			source.put(t, "gone", false)
+			source.put(t, "gone", true)
+			source.put(t, "stays", false)
+			all := source.runs
+			source.fail = func(uint64) error {
+				if source.runs = all; compacted(source.reads) {
+					source.runs = all[2:]
+				}
+				return nil
+			}
+			got := must[*Result](t)(create(t, store, source, func(c *Creation) { c.Streams[0].KeepLatest = 1 }))
+			if err := restore(t, store, got.ID, restored, time.Time{}); err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(restored.batches(), source.batches()) {
+				t.Errorf("the backup has %d records, and the source %d", len(restored.batches()), len(source.batches()))
+			}
+		})
+	}
+}
