@@ -53,6 +53,7 @@ type storing struct {
 	parts    []*engine.Publication // that the log has taken; see converter.convert
 	bytes    int                   // of the parts
 	err      error                 // why the log has not taken all parts
+	causes   []recordError         // of err
 }
 
 func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
@@ -116,6 +117,7 @@ func (p *producing) readTopic() {
 		f.tags()
 		told := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
 		told.Partition, told.BaseOffset, told.LogAppendTime, told.LogStartOffset = number, -1, noTime, -1
+		told.ErrorRecords = s.causes
 		t.Partitions = append(t.Partitions, told)
 		p.stored = append(p.stored, s)
 		f.err = cmp.Or(f.err, p.take(itemCost))
@@ -215,8 +217,12 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	if err != nil {
 		return err
 	}
+	whole := len(parts) == 1 // an error does not say which part it is about
 	parts = parts[len(s.parts):]
 	sent, err := s.producer.Publish(&v.workspace, parts)
+	if err != nil && whole {
+		s.causes = p.recordErrors(err, batch.count)
+	}
 	for i, pub := range sent {
 		s.parts, s.bytes = append(s.parts, pub), s.bytes+len(parts[i])
 		p.meter.Charge(quota.Store, int(pub.Count), len(parts[i]))
