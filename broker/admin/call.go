@@ -34,10 +34,9 @@ type call struct {
 
 // About how many bytes a call keeps.
 const (
-	callBytes    = 16 << 10 // goroutines and contexts
-	frameBytes   = 64       // for each frame of an unfinished request, besides its data
-	elementBytes = 128      // for each message and each element of a list in a request, besides its encoding
-	prefixBytes  = 5        // before each message on the wire
+	frameBytes   = 64  // for each frame of an unfinished request, besides its data
+	elementBytes = 128 // for each message and each element of a list in a request, besides its encoding
+	prefixBytes  = 5   // before each message on the wire
 )
 
 const (
@@ -48,7 +47,7 @@ const (
 )
 
 func sizeOfCall(header metadata.MD) int64 {
-	size := callBytes
+	size := memory.CallBytes
 	for name, values := range header {
 		for _, v := range values {
 			size += len(name) + len(v)

@@ -77,7 +77,7 @@ func TestCallsAreRefusedWithoutMemory(t *testing.T) {
 			break
 		}
 	}
-	if want := int(budgets.State.Limit() / 4 * 3 / callBytes); calls > want || calls < want*9/10 {
+	if want := int(budgets.State.Limit() / 4 * 3 / memory.CallBytes); calls > want || calls < want*9/10 {
 		t.Errorf("%d calls were admitted, want about %d", calls, want)
 	}
 	cancel()

@@ -53,6 +53,11 @@ func (c *Client) publisherOf(ctx context.Context) *link.Publisher {
 
 // reserve takes cost bytes of the budget for so many records, and waits for them if it must. from may be nil.
 func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, records int64) error {
+	if from != nil && from.Enter != nil {
+		if err := from.Enter(p.stream.name, p.partition); err != nil {
+			return err
+		}
+	}
 	if !p.attached.Load() && !p.hasRoomIfStalled(from, cost, p.c.budget.limitFor(cost, records)) {
 		// Only an attempt shows whether the partition has a leader.
 		p.mu.Lock()

@@ -31,6 +31,8 @@ func SharedOf(ctx context.Context) *Shared {
 
 // Publisher is a connection or a call for which a shared client publishes.
 type Publisher struct {
+	// Enter learns the partition of each record, and may refuse it. It must not block, and may be nil.
+	Enter func(stream string, partition uint32) error
 	// HasRoom reports whether the node can spare memory for the records of stalled partitions. It must not block.
 	HasRoom func() bool
 	// Patience is for how long a stall only delays a record that has no room. After that, the record is refused.

@@ -33,6 +33,9 @@ const freeBytes = 8 << 10
 // ClientBytes is about what a native client inside the node keeps for its connections.
 const ClientBytes = 128 << 10
 
+// CallBytes is about what the goroutines and contexts of a gRPC or HTTP call need.
+const CallBytes = 16 << 10
+
 // Open returns an empty account.
 func (b *Budget) Open() *Account { return &Account{budget: b} }
 

@@ -18,6 +18,10 @@ type Memory struct {
 	Index    Budget // what the node knows of the subjects of streams, for clients of NATS
 	Keys     Budget // the keys of KV buckets and other compacted streams
 
+	// BucketSubjects is what Index would need for all KV buckets of NATS clients that have a replica here. Only a leader
+	// has an index, but after a failover this node may lead them all.
+	BucketSubjects atomic.Int64
+
 	Total int64
 	// Connections returns how many bytes the connections need. The node sets it before it serves.
 	Connections func() int64
@@ -78,6 +82,12 @@ func (b *Budget) Largest() int64 { return b.limit / 4 * 3 }
 // HasRoomToWait reports whether holders may keep their bytes while they wait for a partition that takes no records.
 // All such partitions together get half of Largest, so the requests for other partitions still find room.
 func (b *Budget) HasRoomToWait() bool { return b.limit-b.Free() <= b.Largest()/2 }
+
+// PartitionMayTake reports whether the calls that wait for one partition, and hold some bytes, may keep more. Beyond a
+// 64th of the budget, they get twice what is left of Largest. That is half of the budget at most.
+func (b *Budget) PartitionMayTake(held, more int64) bool {
+	return held == 0 || more == 0 || held+more <= max(b.limit/64, 2*(b.Largest()-b.Used()))
+}
 
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }

@@ -86,7 +86,7 @@ func publishLines(x *exchange) error {
 			return err
 		}
 		u.late.Reset(ackTime)
-		return x.records.Publish(ctx, u)
+		return x.records.PublishBody(ctx, u, x.held.Held())
 	})
 	if err != nil {
 		return u.explain(x.failureOf(err))

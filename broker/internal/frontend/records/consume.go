@@ -80,6 +80,11 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *lo
 		options = append(options, client.ReadYourWrites(client.Ack{Offset: r.MinHighWatermark - 1}))
 	}
 	err = s.With(ctx, inside.Requests, auth.Read, func(c *client.Client) (err error) {
+		ticket := s.shares.ticket(0)
+		defer ticket.leave()
+		if err := ticket.enter(r.Stream, r.Partition); err != nil {
+			return err
+		}
 		out, err = fetch(ctx, c, r, options)
 		return err
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
@@ -18,6 +19,7 @@ import (
 
 // keyRequest is a request about one key of a key-value store.
 type keyRequest interface {
+	proto.Message
 	GetStream() string
 	GetKey() []byte
 }
@@ -31,6 +33,13 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 		return calls.BadField("key", "is empty")
 	}
 	err := s.With(ctx, inside.Requests, action, func(c *client.Client) error {
+		ticket := s.shares.recordTicket(r)
+		defer ticket.leave()
+		if st := s.node.State().Stream(r.GetStream()); st != nil {
+			if err := ticket.enter(st.Name, wire.PartitionOf("", r.GetKey(), uint32(len(st.Partitions)))); err != nil {
+				return err
+			}
+		}
 		err := f(c.KV(r.GetStream()), string(r.GetKey()))
 		if errors.Is(err, client.ErrKeyChanged) {
 			return &wire.Error{Code: wire.CodeKeyChanged, Message: "the key has changed: read it again, and decide whether the change still applies"}
@@ -70,7 +79,7 @@ func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv
 	}
 	options := []client.PutOption{client.TTL(ttl)}
 	out := new(logv1.PutValueResponse)
-	ctx, leave := s.publishingOne(ctx)
+	ctx, leave := s.publishingOne(ctx, nil)
 	defer leave()
 	err = s.withKey(ctx, auth.Publish, r, func(store *client.KV, key string) (err error) {
 		if at, ok := r.Condition.(*logv1.PutValueRequest_Revision); ok {
@@ -87,7 +96,7 @@ func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv
 
 // DeleteValue deletes the value of a key.
 func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) (*logv1.DeleteValueResponse, error) {
-	ctx, leave := s.publishingOne(ctx)
+	ctx, leave := s.publishingOne(ctx, nil)
 	defer leave()
 	return new(logv1.DeleteValueResponse), s.withKey(ctx, auth.Publish, r, func(store *client.KV, key string) error {
 		at, conditional := r.Condition.(*logv1.DeleteValueRequest_Revision)

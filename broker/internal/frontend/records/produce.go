@@ -72,7 +72,9 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	if err != nil {
 		return nil, err
 	}
-	ctx, leave := s.publishingOne(ctx)
+	ticket := s.shares.recordTicket(r)
+	defer ticket.leave()
+	ctx, leave := s.publishingOne(ctx, ticket.enter)
 	defer leave()
 	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ack, err := c.Publish(ctx, m)
@@ -137,7 +139,18 @@ type Publisher interface {
 
 // Publish stores records until the publisher has no more, or one fails.
 func (s *Service) Publish(ctx context.Context, stream Publisher) error {
-	ctx, leave := s.publishingMany(ctx)
+	return s.publish(ctx, stream, nil)
+}
+
+// PublishBody is Publish for records that have all arrived, and hold so many bytes of transit.
+func (s *Service) PublishBody(ctx context.Context, body Publisher, held int64) error {
+	ticket := s.shares.ticket(held / 2 * 3) // with the copies that are in flight
+	defer ticket.leave()
+	return s.publish(ctx, body, ticket.enter)
+}
+
+func (s *Service) publish(ctx context.Context, stream Publisher, enter func(string, uint32) error) error {
+	ctx, leave := s.publishingMany(ctx, enter)
 	defer leave()
 	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)

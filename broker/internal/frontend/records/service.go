@@ -45,6 +45,7 @@ type Service struct {
 	memory     *memory.Memory
 	pool       *inside.Pool
 	lines      lines
+	shares     shares
 	publishing atomic.Int64  // calls that store one record
 	draining   chan struct{} // closed when the node stops
 	drain      sync.Once
@@ -52,7 +53,8 @@ type Service struct {
 
 // New makes a Service, which owns the pool.
 func New(node Node, budgets *memory.Memory, pool *inside.Pool) *Service {
-	return &Service{node: node, memory: budgets, pool: pool, lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{})}
+	return &Service{node: node, memory: budgets, pool: pool, lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{}),
+		shares: shares{memory: budgets, held: make(map[partition]share)}}
 }
 
 // Drain makes streams end as soon as what they have taken is answered, and refuses new calls.

@@ -17,8 +17,9 @@ const (
 )
 
 // publishingOne returns the context for a call that stores one record. The caller calls leave when the call ends.
-func (s *Service) publishingOne(ctx context.Context) (_ context.Context, leave func()) {
-	from := &link.Publisher{Patience: callPatience, HasRoom: func() bool {
+// enter is link.Publisher.Enter.
+func (s *Service) publishingOne(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
+	from := &link.Publisher{Enter: enter, Patience: callPatience, HasRoom: func() bool {
 		fewCalls := s.publishing.Load()*callBytes <= s.memory.State.Limit()/4
 		return fewCalls && s.memory.Transit.HasRoomToWait()
 	}}
@@ -30,9 +31,9 @@ func (s *Service) publishingOne(ctx context.Context) (_ context.Context, leave f
 }
 
 // publishingMany is publishingOne for a call with any number of records.
-func (s *Service) publishingMany(ctx context.Context) (_ context.Context, leave func()) {
+func (s *Service) publishingMany(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
-	from := &link.Publisher{Patience: streamPatience, HasRoom: s.memory.Transit.HasRoomToWait, End: end}
+	from := &link.Publisher{Enter: enter, Patience: streamPatience, HasRoom: s.memory.Transit.HasRoomToWait, End: end}
 	return link.WithPublisher(ctx, from), func() {
 		end(nil)
 		from.Left.Store(true)
