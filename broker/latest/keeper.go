@@ -29,6 +29,8 @@ type Config struct {
 	Young func(at storage.Offset, stamp int64) bool
 	// Memory is called with the bytes by which the directory has grown or shrunk. It must not block. Default: none.
 	Memory func(bytes int64)
+	// Subjects is called after Memory, with about how many keys are subjects and their total length. Default: none.
+	Subjects func(count, length int64)
 	// Cache keeps records that Get has read. Default: none.
 	Cache *Cache
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
@@ -76,6 +78,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Memory == nil {
 		c.Memory = func(int64) {}
+	}
+	if c.Subjects == nil {
+		c.Subjects = func(_, _ int64) {}
 	}
 	if c.Young == nil {
 		c.Young = func(storage.Offset, int64) bool { return false }
@@ -127,11 +132,11 @@ type Keeper struct {
 	restored uint64         // raft.Partition.Restored when the directory was begun
 	started  bool
 	closed   bool
+	names    names
 	charged  int64              // what Config.Memory knows of
 	contents map[uint64]content // of compacted segments, by ID
 
 	current   atomic.Pointer[progress] // for Newest
-	keys      atomic.Int64             // in the directory, for Admit
 	allowance allowance
 	scans     scans
 
@@ -196,7 +201,7 @@ func (k *Keeper) advance() (*directory, error) {
 	if now := k.part.Restored(); !k.started || now != k.restored {
 		// At first, or if the log was replaced by that of another replica, which may lack deletions that the directory knows.
 		k.dir, k.contents, k.restored = newDirectory(k.cfg.Keep), make(map[uint64]content), now
-		k.dir.removed = k.cfg.Removed
+		k.dir.removed, k.names = k.cfg.Removed, names{}
 		k.at, k.started = k.part.LogStart(), true
 		if err := k.load(); err != nil {
 			k.started = false
@@ -277,7 +282,11 @@ func (k *Keeper) read(end storage.Offset, count *uint64) error {
 					*count++
 				}
 				if o >= k.at && o < end {
+					keys := k.dir.size()
 					k.dir.add(digestOf(KeyOf(rec)), placeOf(o, Deletes(rec)))
+					if k.dir.size() > keys {
+						k.names.add(rec)
+					}
 				}
 			})
 			if err != nil {

@@ -28,7 +28,7 @@ func (k *Keeper) chargeLocked() {
 	bytes := keys * KeyBytes(k.cfg.Keep)
 	k.cfg.Memory(bytes - k.charged)
 	k.charged = bytes
-	k.keys.Store(keys)
+	k.cfg.Subjects(k.names.among(keys))
 }
 
 // release frees the memory of the keys that a pass has removed.
@@ -66,12 +66,12 @@ type allowance struct {
 // unreadRecords is how many records the directory may lack before Admit asks for Advance.
 const unreadRecords = 1 << 13
 
-// Admit decides whether the leader takes a batch, whose records are in raw. room gets the number of keys in the
-// directory, and returns how many more it may have. The last batch may exceed that. Tombstones and records of known keys
+// Admit decides whether the leader takes a batch, whose records are in raw. room returns how many more keys the
+// directory may have. The last batch may exceed that. Tombstones and records of known keys
 // need no room. Admit does not block, and looks at the records only near the limit.
-func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func(keys int64) int64) Admission {
+func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 	now, tail := k.current.Load(), k.part.Tail()
-	left := room(k.keys.Load())
+	left := room()
 	if now == nil || now.restored != k.part.Restored() { // publishers do not wait for a large bucket to open
 		return Admission{Wait: left <= 0, Advance: true}
 	}

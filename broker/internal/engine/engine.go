@@ -31,7 +31,8 @@ type Engine struct {
 
 	writables sync.Map // by the name of a quota, see writableBy
 
-	groups groups
+	groups   groups
+	keyCount keyCount
 }
 
 // New returns the Engine of a node. It starts nothing.

@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
-
-// indexedKeyBytes is what a key of NATS clients with one value needs in the subject index, without its name.
-const indexedKeyBytes = subjectindex.SubjectBytes + 24
 
 // admitKeys refuses a batch that has new keys for a compacted stream, if this node has no memory for them. The error
 // names these records. Followers, restores and mirrors do not come here: their keys exist already.
@@ -21,18 +18,20 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 	if p.part.Latest == nil {
 		return nil
 	}
+	if !p.engine.keysCounted() {
+		return p.keysUnknown()
+	}
 	st, m := p.part.Stream(), p.engine.Memory
 	budget, limit := &m.Keys, m.Keys.Limit()
-	verdict := p.part.Latest.Admit(b, raw, func(keys int64) int64 {
+	verdict := p.part.Latest.Admit(b, raw, func() int64 {
 		each := latest.KeyBytes(int(st.KeepLatest)) * int64(len(st.Partitions)) // all partitions may grow at once
 		room := (limit - budget.Used() + each - 1) / each
 		var rec wire.Record
 		if it := b.Iterate(raw); st.Notes[streamrules.Note] == "" || !it.Next(&rec) || rec.HasKey() {
 			return room
 		}
-		each = indexedKeyBytes + int64(len(rec.Subject))
-		indexed := max(m.Index.Used(), keys*each) // the index lags behind the log too
-		if subjects := (m.SubjectCeiling() - indexed) / each; subjects < room {
+		each = replica.IndexedKeyBytes + int64(len(rec.Subject))
+		if subjects := (m.SubjectCeiling() - m.Subjects() + each - 1) / each; subjects < room {
 			budget, limit, room = &m.Index, m.SubjectCeiling(), subjects
 		}
 		return room
@@ -42,7 +41,7 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 	}
 	switch {
 	case verdict.Wait:
-		return cmp.Or[error](p.part.CheckLeads(), &raft.UndecidedError{RetryAfter: learnTime})
+		return p.keysUnknown()
 	case len(verdict.Refused) == 0:
 		return nil
 	}
@@ -54,4 +53,9 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 		Message: fmt.Sprintf("stream %q takes no new keys, because node %d has used up its %s of memory for them (budget %s): "+
 			"raise memory.limit, or purge keys; updates and deletes still work",
 			st.Name, p.engine.Identity.Node, prose.Size(uint64(limit)), budget.Name())})
+}
+
+// keysUnknown has the client send its batch again in a moment.
+func (p *Producer) keysUnknown() error {
+	return cmp.Or[error](p.part.CheckLeads(), &raft.UndecidedError{RetryAfter: learnTime})
 }

@@ -187,6 +187,6 @@ func (mg *Manager) keyBudgets() []diagnose.Budget {
 	m := mg.Memory
 	return []diagnose.Budget{
 		{Holds: "keys", Used: m.Keys.Used(), Limit: m.Keys.Limit()},
-		{Holds: "subjects", Used: m.Index.Used(), Limit: m.SubjectCeiling()},
+		{Holds: "subjects", Used: m.Subjects(), Limit: m.SubjectCeiling()},
 	}
 }

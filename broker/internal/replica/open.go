@@ -345,7 +345,7 @@ const latestMemory = 32 << 20
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
 	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
-		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add,
+		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
 		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {
 			lag, now := rs.EnforceTopicConfigs(p.Stream()).CompactionLag(), rs.Config().Clock().UnixMilli()

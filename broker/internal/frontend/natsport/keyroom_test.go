@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
 func TestNATSBucketStaysReadableWhenSubjectsFillTheMemory(t *testing.T) {
@@ -25,4 +26,30 @@ func TestNATSBucketStaysReadableWhenSubjectsFillTheMemory(t *testing.T) {
 	}
 	h.do("s.0", "updated")
 	h.holds(keys)
+}
+
+// A follower has no index, but needs one when it takes over.
+func TestSubjectsOfFollowersCount(t *testing.T) {
+	nodes := StartCluster(t, 3, ServeNATS)
+	h := holderAt(t, nodes[0])
+	h.create(nodes[0], `"max_msgs_per_subject":1,"num_replicas":3`)
+	const keys, each = 20, int64(replica.IndexedKeyBytes + len("s.10"))
+	for _, n := range nodes {
+		n.Memory.BucketSubjects.Add(n.Memory.SubjectCeiling() - keys*each)
+	}
+	for i := range keys {
+		h.do(fmt.Sprint("s.", 10+i), "v")
+	}
+	for _, n := range nodes {
+		Eventually(t, "each replica counts the subjects", func() bool { return n.Memory.Subjects() == n.Memory.SubjectCeiling() })
+	}
+	h.do("$JS.API.STREAM.CREATE.other", `{"name":"other","max_msgs_per_subject":1,"num_replicas":3}`)
+	for _, subject := range []string{"s.a", "other"} {
+		if refusal := h.try(subject, "v"); !strings.Contains(refusal, "takes no new keys") {
+			t.Errorf("the new key %s: %q", subject, refusal)
+		}
+	}
+	h.do("s.10", "updated")
+	h.do("$JS.API.STREAM.DELETE.s", "")
+	Eventually(t, "a deleted bucket makes room", func() bool { return h.try("other", "v") == "" })
 }
