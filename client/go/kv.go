@@ -330,19 +330,8 @@ func (kv *KV) probe(ctx context.Context, key string) error {
 
 // Keys returns all keys that have a value, in order. The nodes send no values and no older records.
 func (kv *KV) Keys(ctx context.Context) ([]string, error) {
-	for again := false; ; again = true {
-		st, err := kv.stream(ctx)
-		if err != nil {
-			return nil, err
-		}
-		keys, err := kv.versionsIn(ctx, st)
-		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
-			kv.c.topology.forget(st.id)
-			continue
-		}
-		maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
-		return slices.Sorted(maps.Keys(keys)), err
-	}
+	keys, err := kv.liveKeys(ctx, func([]byte) bool { return true })
+	return slices.Sorted(maps.Keys(keys)), err
 }
 
 // Watch yields the current value of each key, in the order of the keys, and then every change, until ctx ends. If keys
@@ -355,7 +344,7 @@ func (kv *KV) Keys(ctx context.Context) ([]string, error) {
 //
 // If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later. It does the same
 // for a key that is gone without a tombstone, as after a pause of a day. It looks for those with the first record after
-// every 12 hours, and then waits for all partitions.
+// every 12 hours. If a partition does not answer for 5 seconds, it logs a warning, continues, and looks again later.
 //
 // The errors are those of Subscription.All. If one comes before the current values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {

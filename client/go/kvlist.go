@@ -3,16 +3,38 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// versionsIn returns the newest version of each key with the subject of the bucket, which may be a tombstone. It leaves
-// out the keys that a tombstone with another subject has deleted.
-func (kv *KV) versionsIn(ctx context.Context, st *stream) (map[string]keyVersion, error) {
+// liveKeys returns the wanted keys that have a value.
+func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool) (map[string]keyVersion, error) {
+	for again := false; ; again = true {
+		st, err := kv.stream(ctx)
+		if err != nil {
+			return nil, err
+		}
+		keys, err := kv.versionsIn(ctx, st, wanted)
+		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
+			kv.c.topology.forget(st.id)
+			continue
+		}
+		maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
+		return keys, err
+	}
+}
+
+// versionsIn returns the newest version of each wanted key with the subject of the bucket, which may be a tombstone. It
+// leaves out the keys that a tombstone with another subject has deleted.
+func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte) bool) (map[string]keyVersion, error) {
 	keys := make(map[string]keyVersion)
 	err := kv.list(ctx, st, kv.name, func(r *Record, v keyVersion) {
-		if known, is := keys[string(r.Key)]; r.Subject == kv.name && (!is || v.replaces(known)) { // an older node sends all subjects
+		if r.Subject != kv.name || !wanted(r.Key) { // an older node sends all subjects
+			return
+		}
+		if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
 			keys[string(r.Key)] = v
 		}
 	})
@@ -57,6 +79,7 @@ func (kv *KV) list(ctx context.Context, st *stream, filter string, visit func(*R
 			if err != nil {
 				return err
 			}
+			noteProgress(ctx)
 			records, err := got.decode(st, m.Start.Value)
 			if err != nil {
 				return err
@@ -70,4 +93,11 @@ func (kv *KV) list(ctx context.Context, st *stream, filter string, visit func(*R
 		}
 	}
 	return nil
+}
+
+// noteProgress restarts the stall timeout of ctx, if it has one.
+func noteProgress(ctx context.Context) {
+	if progress := link.ProgressOf(ctx); progress != nil {
+		progress()
+	}
 }

@@ -10,16 +10,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// recheckAfter is half the time for which a bucket keeps a tombstone.
-const recheckAfter = 12 * time.Hour
+const (
+	recheckAfter    = 12 * time.Hour   // half the time for which a bucket keeps a tombstone
+	recheckPatience = 5 * time.Second  // how long a running watch delays its changes for a partition that does not answer
+	recheckRetry    = 10 * time.Minute // after a comparison has failed
+)
 
 // watchedValues has the keys that have a value as far as a watch knows. Compaction can remove a tombstone before the
 // watch reaches it: an old one while the watch reads the current values, and any after a day. A tombstone can also have
 // another subject. So the watch compares its keys with those of the bucket.
 type watchedValues struct {
-	byKey    map[string]watchedValue
-	next     map[uint32]uint64 // by partition: the offset after the last record
-	caughtUp time.Time         // by the wall clock, which also runs while the machine sleeps
+	byKey     map[string]watchedValue
+	compareAt time.Time // by the wall clock, which also runs while the machine sleeps
 }
 
 type watchedValue struct {
@@ -28,12 +30,7 @@ type watchedValue struct {
 }
 
 func newWatchedValues() *watchedValues {
-	return &watchedValues{byKey: make(map[string]watchedValue), next: make(map[uint32]uint64), caughtUp: time.Now().Round(0)}
-}
-
-// pass takes each record of the subscription.
-func (w *watchedValues) pass(r *Record) {
-	w.next[r.Partition] = r.Offset + 1
+	return &watchedValues{byKey: make(map[string]watchedValue)}
 }
 
 // note takes each entry of the watch.
@@ -45,21 +42,32 @@ func (w *watchedValues) note(e KVEntry) {
 	}
 }
 
-func (w *watchedValues) due() bool { return time.Since(w.caughtUp) > recheckAfter }
+func (w *watchedValues) compareAfter(d time.Duration) { w.compareAt = time.Now().Add(d).Round(0) }
 
-// missed returns a deletion for each key that has no value in the bucket, unless its tombstone is still to come.
-func (w *watchedValues) missed(ctx context.Context, kv *KV, st *stream) (deletions []KVEntry, err error) {
+func (w *watchedValues) due() bool { return time.Now().After(w.compareAt) }
+
+// current reports whether the watch has had no entry of a key since missing returned its deletion.
+func (w *watchedValues) current(deletion KVEntry) bool {
+	value, is := w.byKey[deletion.Key]
+	return is && value == watchedValue{deletion.Revision, deletion.Partition}
+}
+
+// missing returns a deletion for each key that a listing of the bucket lacks.
+func (w *watchedValues) missing(ctx context.Context, kv *KV) (deletions []KVEntry, err error) {
 	if len(w.byKey) == 0 {
 		return nil, nil
 	}
-	listed, err := kv.versionsIn(ctx, st)
+	listed, err := kv.liveKeys(ctx, func(key []byte) bool {
+		_, watched := w.byKey[string(key)]
+		return watched
+	})
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeUnsupported { // the stream is not compacted
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
 	for key, value := range w.byKey {
-		if v, is := listed[key]; !is || v.deleted && v.Offset < w.next[v.partition] {
+		if _, is := listed[key]; !is {
 			deletions = append(deletions, KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition})
 		}
 	}

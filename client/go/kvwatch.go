@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
 )
 
 // watcher turns the records of a subscription into the entries of KV.Watch.
@@ -23,7 +25,7 @@ func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(*Record) bool
 // present reads what the subscription has now, and returns the value of each wanted key.
 func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err error) {
 	present = make(map[string]KVEntry)
-	w.catchUp(ctx, func(e KVEntry, failure error) bool {
+	_, unanswered := w.compare(ctx, func(e KVEntry, failure error) bool {
 		if err = failure; e.Deleted {
 			delete(present, e.Key)
 		} else if err == nil {
@@ -32,7 +34,7 @@ func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err 
 		return err == nil
 	})
 	w.order.live = true
-	return present, err
+	return present, cmp.Or(err, unanswered)
 }
 
 // follow yields the changes until the watch ends.
@@ -43,13 +45,13 @@ func (w *watcher) follow(ctx context.Context, yield func(KVEntry, error) bool) {
 				return
 			}
 		}
-		if w.values.due() && !w.catchUp(ctx, yield) {
+		if w.values.due() && !w.recheck(ctx, yield) {
 			return
 		}
 	}
 }
 
-// changes yields entries until a value may have expired, or catchUp is due. It reports whether the watch continues.
+// changes yields entries until a value may have expired, or recheck is due. It reports whether the watch continues.
 func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
 	waiting, cancel := w.expiring.untilNext(ctx)
 	defer cancel()
@@ -72,7 +74,7 @@ func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) 
 
 // take yields the entry of a record, if the watch wants it.
 func (w *watcher) take(r *Record, yield func(KVEntry, error) bool) (more, expiresFirst bool) {
-	if w.values.pass(r); !w.order.takes(r) {
+	if !w.order.takes(r) {
 		return true, false
 	}
 	e := w.order.stream.entryOf(r)
@@ -81,28 +83,71 @@ func (w *watcher) take(r *Record, yield func(KVEntry, error) bool) (more, expire
 	return yield(e, nil), expiresFirst
 }
 
-// catchUp yields the entries up to the current end of the bucket, and then the deletions that the watch has missed.
-func (w *watcher) catchUp(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
-	w.values.caughtUp = time.Now().Round(0)
-	for rec, err := range w.sub.CatchUp(ctx) {
-		if err != nil {
-			more = yield(KVEntry{}, err) && ctx.Err() == nil
-		} else {
-			more, _ = w.take(&rec, yield)
-		}
-		if !more {
-			return false
-		}
+// recheck is compare for a running watch, which continues if that fails.
+func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
+	more, err := w.compare(ctx, yield)
+	if err != nil && ctx.Err() == nil {
+		w.kv.c.cfg.logger.Warn("a watch could not look for deletions that it has missed, and tries again later", "bucket", w.kv.name, "error", err)
+		w.values.compareAfter(recheckRetry)
 	}
-	deletions, err := w.values.missed(ctx, w.kv, w.order.stream)
-	if err != nil {
-		return yield(KVEntry{}, err) && ctx.Err() == nil
+	return more
+}
+
+// compare yields the entries up to the current end of the bucket, and then the deletions that the watch has missed. It
+// yields the errors of the subscription, and returns timeouts and the errors of the listing.
+func (w *watcher) compare(ctx context.Context, yield func(KVEntry, error) bool) (more bool, err error) {
+	w.values.compareAfter(recheckAfter)
+	if more, err := w.catchUp(ctx, yield); !more || err != nil {
+		return more, err
+	}
+	asking, cancel := w.asking(ctx)
+	deletions, err := w.values.missing(asking, w.kv)
+	if cancel(); len(deletions) == 0 {
+		return true, err
+	}
+	// A listing is no snapshot: it can lack a key that changes meanwhile. The subscription has that change.
+	if more, err := w.catchUp(ctx, yield); !more || err != nil {
+		return more, err
 	}
 	for _, e := range deletions {
+		if !w.values.current(e) {
+			continue
+		}
 		w.expiring.forget(e.Key)
 		if w.values.note(e); !yield(e, nil) {
-			return false
+			return false, nil
 		}
 	}
-	return true
+	return true, nil
+}
+
+// catchUp yields the entries up to the current end of the bucket.
+func (w *watcher) catchUp(ctx context.Context, yield func(KVEntry, error) bool) (more bool, err error) {
+	asking, cancel := w.asking(ctx)
+	defer cancel()
+	for rec, err := range w.sub.CatchUp(asking) {
+		switch {
+		case err == nil:
+			noteProgress(asking)
+			more, _ = w.take(&rec, yield)
+		case asking.Err() != nil:
+			return true, err
+		default:
+			more = yield(KVEntry{}, err)
+		}
+		if !more {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+var errSilentPartition = errors.New("tidewire: a partition does not answer")
+
+// asking returns the context for a step of compare. Only a new watch waits for a partition that is down.
+func (w *watcher) asking(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !w.order.live {
+		return context.WithCancel(ctx)
+	}
+	return link.WithStallTimeout(ctx, recheckPatience, errSilentPartition)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -41,14 +42,30 @@ func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 	p.send(recordsFrame(corr, 0, 2, 3, keysBatch("stays")))
 	p.metadata(ordersEndingAt(3))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 3, keysBatch("stays")))
+	p.metadata(ordersEndingAt(3))
 	if got := wait(t, first); got.err != nil || got.value.Key != "stays" {
 		t.Fatalf("the first entry is %+v", got)
 	}
 }
 
-func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
+func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
-	entries := async(func() (all []string, err error) {
+	values := newWatchedValues()
+	values.note(KVEntry{Key: "stays"})
+	missing := async(func() ([]KVEntry, error) { return values.missing(t.Context(), kv) })
+	p.send((&wire.Error{Code: wire.CodeUnknownStream}).AppendTo(nil, p.next(wire.OpFetch).Corr))
+	p.metadata(orders(1))
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 1, keysBatch("stays")))
+	if got := wait(t, missing); got.err != nil || len(got.value) > 0 {
+		t.Fatalf("%+v", got)
+	}
+}
+
+// pausedWatch starts a watch of the keys "gone" and "late", whose application pauses for a day. Then "stays" arrives at
+// offset 3. The result has the next n entries. Call it in a synctest bubble.
+func pausedWatch(t *testing.T, features wire.Features, n int) (p *peer, corr uint32, entries func() []string) {
+	p, kv := kvNode(t, features)
+	result := async(func() (all []string, err error) {
 		st, sub, err := kv.subscribe(t.Context())
 		if err != nil {
 			return nil, err
@@ -58,21 +75,62 @@ func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
 		if _, err := w.present(t.Context()); err != nil {
 			return nil, err
 		}
-		w.values.caughtUp = time.Now().Add(-25 * time.Hour) // the application pauses
+		w.values.compareAfter(-time.Hour)
 		w.follow(t.Context(), func(e KVEntry, failure error) bool {
 			all, err = append(all, fmt.Sprint(e.Key, " ", e.Revision, " ", e.Deleted)), failure
-			return err == nil && len(all) < 3
+			return err == nil && len(all) < n
 		})
 		return all, err
 	})
 	p.metadata(orders(1))
-	corr, _ := p.subscribe()
+	corr, _ = p.subscribe()
 	p.send(recordsFrame(corr, 0, 0, 2, keysBatch("gone", "late")))
 	p.metadata(ordersEndingAt(2))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 2, keysBatch("gone", "late")))
 	p.send(recordsFrame(corr, 0, 3, 4, keysBatch("stays")))
-	p.metadata(ordersEndingAt(4))
-	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
-	p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
-	wantRecords(t, wait(t, entries).value, "stays 3 false", "gone 0 true", "late 4 true")
+	return p, corr, func() []string { return wait(t, result).value }
+}
+
+func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
+	for _, features := range []wire.Features{wire.FeatureLatest, wire.FeatureLatest | wire.FeatureNewest} {
+		synctest.Test(t, func(t *testing.T) {
+			p, corr, entries := pausedWatch(t, features, 4)
+			p.metadata(ordersEndingAt(4))
+			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
+			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
+			p.metadata(ordersEndingAt(5))
+			synctest.Wait()
+			p.send(recordsFrame(corr, 0, 5, 6, keysBatch("stays")))
+			wantRecords(t, entries(), "stays 3 false", "late 4 true", "gone 0 true", "stays 5 false")
+		})
+	}
+}
+
+func TestWatchKeepsAKeyThatChangesDuringTheListing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
+		p.metadata(ordersEndingAt(4))
+		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 4, keysBatch("stays")))
+		p.send(recordsFrame(corr, 0, 4, 5, keysBatch("gone")))
+		p.metadata(ordersEndingAt(5))
+		wantRecords(t, entries(), "stays 3 false", "gone 4 false", "late 1 true")
+	})
+}
+
+func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
+	for _, unanswered := range []wire.Op{wire.OpMetadata, wire.OpFetch} {
+		synctest.Test(t, func(t *testing.T) {
+			p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
+			if unanswered == wire.OpFetch {
+				p.metadata(ordersEndingAt(4))
+			}
+			p.next(unanswered)
+			time.Sleep(recheckRetry + time.Minute)
+			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("late")))
+			p.metadata(ordersEndingAt(5))
+			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "late")))
+			p.metadata(ordersEndingAt(5))
+			wantRecords(t, entries(), "stays 3 false", "late 4 false", "gone 0 true")
+		})
+	}
 }
