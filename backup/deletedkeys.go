@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -16,10 +17,14 @@ const bucketAttempts = 3
 
 // readChecked is read. It reads a partition of a KV bucket again if it may have a value without its tombstone. That
 // happens after an erasure, if compaction runs during a long pause, or if the job continues at another replica.
+//
+// A later attempt may keep a value that was purged only after the one before it. That value was valid while the backup
+// ran, and otherwise no backup would end while an application purges keys.
 func (j *job) readChecked(ctx context.Context) error {
 	if j.stream.KeepLatest == 0 || j.stream.Consumed {
 		return j.read(ctx, nil)
 	}
+	earlier, mark := keycopy.New(1, 0), uint64(math.MaxUint64)
 	for range bucketAttempts {
 		check, from := keycopy.New(1, 0), j.from
 		continues := from > j.part.Start
@@ -28,10 +33,15 @@ func (j *job) readChecked(ctx context.Context) error {
 		}
 		// The check knows nothing of earlier chunks. Their values rely on the time for which the cluster keeps tombstones.
 		if outdated := continues && time.Since(j.started) > thinsAfter; !outdated {
-			if missed, err := j.missedTombstone(ctx, check, from); err != nil || !missed {
+			if err := j.confirmValues(ctx, check, from); err != nil {
 				return err
 			}
+			check.ConfirmSince(earlier, mark)
+			if _, deleted := j.gone.Load(j.stream.ID); deleted || len(check.Unconfirmed(time.Now())) == 0 {
+				return nil
+			}
 		}
+		earlier, mark = check, j.part.End
 		j.Note(j.where() + ": deleted keys may have lost their tombstones while the backup ran: it is read again")
 		j.part.Lost, j.reused, j.copied = nil, 0, 0
 		j.useChunks(nil)
@@ -40,10 +50,10 @@ func (j *job) readChecked(ctx context.Context) error {
 		"try again, with a higher rate if it is limited", j.where())
 }
 
-// missedTombstone reads the partition a second time from an offset on, if a gap follows a value.
-func (j *job) missedTombstone(ctx context.Context, check *keycopy.Check, at uint64) (bool, error) {
+// confirmValues reads the partition a second time from an offset on, if a gap follows a value.
+func (j *job) confirmValues(ctx context.Context, check *keycopy.Check, at uint64) error {
 	if !check.Suspect() {
-		return false, nil
+		return nil
 	}
 	for end := j.part.End; at < end; {
 		got, err := j.fetch(ctx, at)
@@ -55,10 +65,10 @@ func (j *job) missedTombstone(ctx context.Context, check *keycopy.Check, at uint
 			continue
 		}
 		if err != nil || got == nil {
-			return false, err
+			return err
 		}
 		if err := check.Confirm(0, got.Runs, at, got.Next); err != nil {
-			return false, fmt.Errorf("%s: %w", j.where(), err)
+			return fmt.Errorf("%s: %w", j.where(), err)
 		}
 		if got.Next <= at { // the replica lags
 			break
@@ -68,5 +78,5 @@ func (j *job) missedTombstone(ctx context.Context, check *keycopy.Check, at uint
 		}
 		at = got.Next
 	}
-	return len(check.Unconfirmed(time.Now())) > 0, nil
+	return nil
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -50,4 +51,22 @@ func TestBackupHasNoValueWithoutItsTombstone(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After each read of the bucket, an application purges one key and adds another.
+func TestBackupEndsWhileKeysArePurged(t *testing.T) {
+	store, _ := directory(t)
+	source := &log{id: 5}
+	for _, key := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "hot", "hot"} {
+		source.put(t, key, false)
+	}
+	source.runs = slices.Delete(source.runs, 8, 9)
+	source.fail = func(from uint64) error {
+		if from == 0 && source.reads > 0 {
+			source.runs = source.runs[1:]
+			source.put(t, fmt.Sprint("new", source.end), false)
+		}
+		return nil
+	}
+	must[*Result](t)(create(t, store, source, func(c *Creation) { c.Streams[0].KeepLatest = 1 }))
 }

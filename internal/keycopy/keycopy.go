@@ -72,20 +72,22 @@ func (c *Check) Copied(partition int, runs []wire.Run, from, next uint64) error 
 	})
 }
 
-// Suspect keeps only the values that a gap may follow, and reports whether there are any.
-func (c *Check) Suspect() bool {
+// Suspect confirms the values that no gap may follow, and reports whether there are others.
+func (c *Check) Suspect() (suspect bool) {
 	withGaps := 0
 	for _, x := range c.extents {
 		if x.lastGapEnd > 0 {
 			withGaps++
 		}
 	}
-	maps.DeleteFunc(c.newest, func(_ Key, r record) bool {
+	maps.DeleteFunc(c.newest, func(_ Key, r record) bool { return r.tombstone })
+	for key, r := range c.newest {
 		gapEnd := c.extents[r.partition].lastGapEnd
 		gapElsewhere := withGaps > 1 || withGaps == 1 && gapEnd == 0 // Kafka clients write a key to any partition
-		return r.tombstone || gapEnd <= r.Offset && !gapElsewhere
-	})
-	return len(c.newest) > 0
+		r.confirmed = gapEnd <= r.Offset && !gapElsewhere
+		c.newest[key], suspect = r, suspect || !r.confirmed
+	}
+	return suspect
 }
 
 // Confirm takes the next records of a partition of the source: those of runs in [from, next).
@@ -102,6 +104,17 @@ func (c *Check) Confirm(partition int, runs []wire.Run, from, next uint64) error
 		}
 		c.newest[key] = value
 	})
+}
+
+// ConfirmSince confirms the values that were valid during an earlier Check of the same single partition, or were stored
+// after it, from offset end on.
+func (c *Check) ConfirmSince(earlier *Check, end uint64) {
+	for key, r := range c.newest {
+		if was := earlier.newest[key]; r.Offset >= end || was.confirmed && was.Offset == r.Offset {
+			r.confirmed = true
+			c.newest[key] = r
+		}
+	}
 }
 
 // Forget drops the values below an offset at which a copy of one partition now starts.
