@@ -47,7 +47,7 @@ func stepOf(t time.Time) int64 { return max(t.UnixNano(), 0)/int64(diagnose.Fail
 // Add counts a failure, or f.Total of them. It copies the texts. It returns true once a minute for each cause, for a
 // caller that wants to log it.
 func (b *Book) Add(f diagnose.Failure) (log bool) {
-	if f.Kind == diagnose.Refused && !refusals[f.Reason] {
+	if f.Kind == diagnose.Refused && !isCounted(&f.Cause) {
 		return false
 	}
 	count := max(f.Total, 1)

@@ -21,6 +21,11 @@ var refusals = func() map[string]bool {
 	return all
 }()
 
+// isCounted reports whether a refusal counts. A Kafka reader waits at a loss in silence, while others are told of it.
+func isCounted(c *diagnose.Cause) bool {
+	return refusals[c.Reason] || c.Protocol == "kafka" && c.Reason == wire.CodeDataLoss.String()
+}
+
 // Refusal describes an error that a client gets. The front end that sends the error adds it, and a gateway's own
 // session does not, so each counts once. protocol is empty if the client has not said anything yet.
 func Refusal(protocol string, id *auth.Identity, client, reason, words string) diagnose.Failure {

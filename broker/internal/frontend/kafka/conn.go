@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -232,9 +233,13 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 // refuse counts a refusal, and returns the number of its code. Many responses have no field for words, so it logs them
 // once a minute for each client and code.
 func (c *conn) refuse(code *kerr.Error, words string) int16 {
-	if c.door.Failures.Add(c.refusal(code, words)) {
-		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
-			zap.String("code", code.Message), zap.String("why", creds.HideTokens(words)))
-	}
+	c.report(c.refusal(code, words))
 	return code.Code
+}
+
+func (c *conn) report(f diagnose.Failure) {
+	if c.door.Failures.Add(f) {
+		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
+			zap.String("code", f.Code), zap.String("why", creds.HideTokens(f.Words)))
+	}
 }

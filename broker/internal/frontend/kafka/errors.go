@@ -87,9 +87,11 @@ func (c *conn) failure(err error) (code int16, words *string) {
 	if err == nil {
 		return 0, nil
 	}
+	var lost bool // Kafka has one code for a loss and an overload
 	r, is := errors.AsType[*refusal](err)
 	if !is {
 		told := c.door.WireError(err)
+		lost = told.Code == wire.CodeDataLoss
 		c.door.port.Counts().RefusedRequests.Add(told.Code, 1)
 		if r = (&refusal{codes[told.Code], told.Message}); r.code == nil {
 			r.code = kerr.UnknownServerError
@@ -102,7 +104,12 @@ func (c *conn) failure(err error) (code int16, words *string) {
 	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists, kerr.UnknownTopicOrPartition:
 		return r.code.Code, &r.words // every client meets these, and knows what they mean
 	}
-	return c.refuse(r.code, r.words), &r.words
+	f := c.refusal(r.code, r.words)
+	if lost {
+		f.Reason = wire.CodeDataLoss.String()
+	}
+	c.report(f)
+	return r.code.Code, &r.words
 }
 
 // code is failure for a response that has no field for words.

@@ -144,7 +144,8 @@ func TestDamageIsAnError(t *testing.T) {
 	p := nodetest.ReplicaOn(t, n, n.Catalog.State().Stream("a"))
 	nodetest.StopNode(t, n)
 	nodetest.Harm(t, n, p, "damaged")
-	c = dialRaw(t, nodetest.StartNode(t, dir, withDoor))
+	n = nodetest.StartNode(t, dir, withDoor)
+	c = dialRaw(t, n)
 	if records, next := recordsIn(t, c.tryFetch("a", 0), 0); len(records) != 1 || next != 1 {
 		t.Fatalf("%d records, and the client goes on at %d", len(records), next)
 	}
@@ -154,4 +155,13 @@ func TestDamageIsAnError(t *testing.T) {
 		wantCode(t, askRaw[*kmsg.FetchResponse](c, req).Topics[0].Partitions[0].ErrorCode, nil, want, "")
 	}
 	c.holds("a", 2, "last")
+	var reasons []string
+	for _, f := range n.Failures.Recent() {
+		if f.Code == kerr.KafkaStorageError.Message {
+			reasons = append(reasons, f.Reason)
+		}
+	}
+	if len(reasons) != 1 || reasons[0] != "DATA_LOSS" {
+		t.Errorf("the refusals count as %v, want DATA_LOSS", reasons)
+	}
 }
