@@ -31,7 +31,7 @@ func SharedOf(ctx context.Context) *Shared {
 
 // Publisher is a connection or a call for which a shared client publishes.
 type Publisher struct {
-	// Enter learns the partition of each record, and may refuse it. It must not block, and may be nil.
+	// Enter learns the partition of each record, and may delay it briefly or refuse it. It may be nil.
 	Enter func(stream string, partition uint32) error
 	// HasRoom reports whether the node can spare memory for the records of stalled partitions. It must not block.
 	HasRoom func() bool

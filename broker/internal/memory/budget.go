@@ -89,6 +89,9 @@ func (b *Budget) PartitionMayTake(held, more int64) bool {
 	return held == 0 || more == 0 || held+more <= max(b.limit/64, 2*(b.Largest()-b.Used()))
 }
 
+// LeavesRoom reports whether calls that hold so many bytes for a moment leave enough of Largest for a few others.
+func (b *Budget) LeavesRoom(held int64) bool { return held <= b.Largest()-b.limit/16 }
+
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }
 

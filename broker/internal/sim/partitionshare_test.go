@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/tidewire/tidewire/broker/internal/env"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -59,4 +61,33 @@ func TestCallsForOnePartitionLeaveRoom(t *testing.T) {
 		w.await("recovery", time.Minute, w.settled)
 		time.Sleep(10 * time.Second)
 	}
+}
+
+func TestHealthyPartitionExceedsItsShare(t *testing.T) {
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.MemoryLimit = 64 << 20 }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "orders", Replicas: 3})
+	o := &outage{world: w, at: w.machines[0], value: make([]byte, 100_000)}
+	post := func(ctx context.Context) error { return o.post(ctx, "/orders") }
+	w.succeeds("the first publish", patience, post)
+	results := make(chan error, 26)
+	for range cap(results) {
+		go func() { results <- post(w.ctx) }()
+	}
+	for range cap(results) {
+		w.ok(<-results, "one of many publishes")
+	}
+
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	service := o.logServiceAt(o.at)
+	for range 800 {
+		go service.Consume(ctx, &logv1.ConsumeRequest{Stream: "orders", MaxWait: durationpb.New(20 * time.Second),
+			Start: &logv1.Start{From: &logv1.Start_Next{}}})
+		time.Sleep(time.Millisecond)
+	}
+	time.Sleep(time.Second)
+	o.value = nil
+	w.ok(post(ctx), "a publish for many long polls")
 }

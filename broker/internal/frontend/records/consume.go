@@ -80,8 +80,8 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *lo
 		options = append(options, client.ReadYourWrites(client.Ack{Offset: r.MinHighWatermark - 1}))
 	}
 	err = s.With(ctx, inside.Requests, auth.Read, func(c *client.Client) (err error) {
-		ticket := s.shares.ticket(0)
-		defer ticket.leave()
+		ticket := s.shares.ticket(auth.Read, 0)
+		defer func() { ticket.leave(err == nil) }()
 		if err := ticket.enter(r.Stream, r.Partition); err != nil {
 			return err
 		}

@@ -33,14 +33,15 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 		return calls.BadField("key", "is empty")
 	}
 	err := s.With(ctx, inside.Requests, action, func(c *client.Client) error {
-		ticket := s.shares.recordTicket(r)
-		defer ticket.leave()
+		ticket, answered := s.shares.recordTicket(action, r), false
+		defer func() { ticket.leave(answered) }()
 		if st := s.node.State().Stream(r.GetStream()); st != nil {
 			if err := ticket.enter(st.Name, wire.PartitionOf("", r.GetKey(), uint32(len(st.Partitions)))); err != nil {
 				return err
 			}
 		}
 		err := f(c.KV(r.GetStream()), string(r.GetKey()))
+		answered = err == nil || errors.Is(err, client.ErrKeyChanged)
 		if errors.Is(err, client.ErrKeyChanged) {
 			return &wire.Error{Code: wire.CodeKeyChanged, Message: "the key has changed: read it again, and decide whether the change still applies"}
 		}

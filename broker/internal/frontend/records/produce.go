@@ -72,8 +72,8 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	if err != nil {
 		return nil, err
 	}
-	ticket := s.shares.recordTicket(r)
-	defer ticket.leave()
+	ticket := s.shares.recordTicket(auth.Publish, r)
+	defer func() { ticket.leave(err == nil) }()
 	ctx, leave := s.publishingOne(ctx, ticket.enter)
 	defer leave()
 	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
@@ -143,9 +143,9 @@ func (s *Service) Publish(ctx context.Context, stream Publisher) error {
 }
 
 // PublishBody is Publish for records that have all arrived, and hold so many bytes of transit.
-func (s *Service) PublishBody(ctx context.Context, body Publisher, held int64) error {
-	ticket := s.shares.ticket(held / 2 * 3) // with the copies that are in flight
-	defer ticket.leave()
+func (s *Service) PublishBody(ctx context.Context, body Publisher, held int64) (err error) {
+	ticket := s.shares.ticket(auth.Publish, held/2*3) // with the copies that are in flight
+	defer func() { ticket.leave(err == nil) }()
 	return s.publish(ctx, body, ticket.enter)
 }
 

@@ -54,7 +54,7 @@ type Service struct {
 // New makes a Service, which owns the pool.
 func New(node Node, budgets *memory.Memory, pool *inside.Pool) *Service {
 	return &Service{node: node, memory: budgets, pool: pool, lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{}),
-		shares: shares{memory: budgets, held: make(map[partition]share)}}
+		shares: shares{memory: budgets, held: make(map[partition]*share)}}
 }
 
 // Drain makes streams end as soon as what they have taken is answered, and refuses new calls.

@@ -7,71 +7,121 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// shares counts the calls that wait for each partition, so that none takes all of a budget. Its leader may be slow, or
-// gone without the node knowing yet.
+// answerTime is for how long after its last answer a partition may only be busy.
+const answerTime = 400 * time.Millisecond
+
+// shares counts the calls that wait for each partition, so that a silent one does not take all of a budget. Its leader
+// may be gone without the node knowing yet.
 type shares struct {
 	memory *memory.Memory
 
-	mu   sync.Mutex          // guards held and the tickets
-	held map[partition]share // without zeros
+	mu   sync.Mutex           // guards held, the shares and the tickets
+	held map[partition]*share // only those with calls
 }
 
+// partition names a share. Reads have their own, or long polls would keep out the publish that they wait for.
 type partition struct {
 	stream string
 	number uint32
+	action auth.Action
 }
 
 // share is what calls hold of the budgets, in bytes.
-type share struct{ state, transit int64 }
+type share struct {
+	state, transit int64
+	delayed        int64 // the transit of the calls that have waited for the next answer
+	silentSince    time.Time
+	answer         chan struct{} // closed at the next answer; nil if no call has waited for it
+}
 
 // ticket is the part that one call has in the share of a partition.
 type ticket struct {
-	shares *shares
-	needs  share
-	in     partition // zero before enter
-	left   bool
+	shares  *shares
+	action  auth.Action
+	transit int64
+	in      partition // zero before enter
+	left    bool
 }
 
 // ticket is for a call that holds so many bytes of transit. The caller calls leave when the call ends.
-func (s *shares) ticket(transit int64) *ticket {
-	return &ticket{shares: s, needs: share{memory.CallBytes, transit}}
+func (s *shares) ticket(action auth.Action, transit int64) *ticket {
+	return &ticket{shares: s, action: action, transit: transit}
 }
 
 // recordTicket is for a call with one record, which the node holds both encoded and decoded.
-func (s *shares) recordTicket(request proto.Message) *ticket {
-	return s.ticket(2 * int64(proto.Size(request)))
+func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket {
+	return s.ticket(action, 2*int64(proto.Size(request)))
 }
 
-// enter counts the call for a partition, if that has room. A call counts only for its first partition.
+// enter counts the call for a partition. A call beyond the share first waits, for at most answerTime, until the
+// partition answers another one. A call counts only for its first partition.
 func (t *ticket) enter(stream string, number uint32) error {
-	s, p := t.shares, partition{stream, number}
+	p := partition{stream, number, t.action}
+	answer, patience := t.take(p, false)
+	if answer == nil {
+		return nil
+	}
+	select {
+	case <-answer:
+		t.take(p, true)
+		return nil
+	case <-time.After(patience):
+	}
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+		"the requests that wait for partition %d of stream %s have used up its share of this node's memory: "+
+			"try again later; if `tidewire why` shows no outage, send fewer at once or raise memory.limit", number, stream)}
+}
+
+// take counts the call if it fits or the partition has answered. Otherwise it returns what to wait for, and how long.
+func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patience time.Duration) {
+	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.left || t.in != (partition{}) {
-		return nil
+		return nil, 0
 	}
 	held := s.held[p]
-	if !s.memory.State.PartitionMayTake(held.state, t.needs.state) || !s.memory.Transit.PartitionMayTake(held.transit, t.needs.transit) {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
-			"the requests that wait for partition %d of stream %s have used up its share of this node's memory: "+
-				"try again later; if `tidewire why` shows no outage, send fewer at once or raise memory.limit", number, stream)}
+	if held == nil {
+		held = &share{silentSince: time.Now()}
+		s.held[p] = held
 	}
-	t.in, s.held[p] = p, share{held.state + t.needs.state, held.transit + t.needs.transit}
-	return nil
+	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) && s.memory.Transit.PartitionMayTake(held.transit, t.transit)
+	if fits || answered {
+		t.in, held.state, held.transit = p, held.state+memory.CallBytes, held.transit+t.transit
+		return nil, 0
+	}
+	if held.answer == nil {
+		held.answer = make(chan struct{})
+	}
+	if !s.memory.Transit.LeavesRoom(held.transit + held.delayed) {
+		return held.answer, 0
+	}
+	held.delayed += t.transit
+	return held.answer, answerTime - time.Since(held.silentSince)
 }
 
-func (t *ticket) leave() {
+// leave ends a call. One that was cancelled or has timed out is not answered.
+func (t *ticket) leave(answered bool) {
 	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t.left = true
-	if held, entered := s.held[t.in]; held == t.needs {
+	held := s.held[t.in]
+	if held == nil {
+		return
+	}
+	if answered {
+		if held.answer != nil {
+			close(held.answer)
+		}
+		held.answer, held.delayed, held.silentSince = nil, 0, time.Now()
+	}
+	if held.state, held.transit = held.state-memory.CallBytes, held.transit-t.transit; held.state == 0 {
 		delete(s.held, t.in)
-	} else if entered {
-		s.held[t.in] = share{held.state - t.needs.state, held.transit - t.needs.transit}
 	}
 }
