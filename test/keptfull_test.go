@@ -116,3 +116,44 @@ func diskKeptFull(t *testing.T, v *harness.Volume, supported bool) {
 	check(c.Publish(harness.Context(t), client.Message{Subject: "kept"}))
 	poll(t, s, "waiting for the reserve to grow again", whole)
 }
+
+func TestReserveUsedUp(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"ext4", "xfs"} {
+		t.Run(kind, func(t *testing.T) { reserveUsedUp(t, harness.NewVolumeOf(t, kind, 512<<20)) })
+	}
+}
+
+func reserveUsedUp(t *testing.T, v *harness.Volume) {
+	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(v.Dir(), "data"), Env: harness.ClusterEnv()})
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	reserve := filepath.Join(s.Dir(), "reserve")
+	poll(t, s, "waiting for the reserve", func() bool {
+		info, err := os.Stat(reserve)
+		return err == nil && info.Size() > 8<<20
+	})
+	c := harness.Connect(t, s.Address())
+	for _, name := range []string{"kept", "gone"} {
+		check(c.CreateStream(harness.Context(t), client.StreamConfig{Name: name, Partitions: 20}))
+		check(c.Publish(harness.Context(t), client.Message{Subject: name, Value: []byte("before")}))
+	}
+	stop := keepFull(t, v, time.Millisecond)
+	check(nil, os.Rename(reserve, filepath.Join(v.Dir(), "taken"))) // frees nothing
+	go c.DeleteStream(harness.Context(t), "gone", true)             // the node may exit before it answers
+	if code := s.ExitCode(); code != harness.ExitFull {
+		t.Fatalf("exit code %d, want %d\n%s", code, harness.ExitFull, s.Log())
+	}
+	stop()
+	s.Start()
+	check(harness.Connect(t, s.Address()).Publish(harness.Context(t), client.Message{Subject: "kept", Value: []byte("after")}))
+	read := harness.Command{Args: []string{harness.Binary(t, harness.Plain),
+		"sub", "kept", "--from", "first", "--no-follow", "--server", s.Address()}}
+	if got := read.Run(t); got != "before\nafter\n" {
+		t.Errorf("the stream has %q", got)
+	}
+}
