@@ -324,10 +324,11 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		})
 		defer bar.Stop()
 	}
+	var passed error // the last item, if that was a passable error
 	for r, err := range all {
-		if err != nil {
+		if passed = nil; err != nil {
 			if v.passable(err) {
-				damaged = true
+				damaged, passed = true, err
 				continue
 			}
 			if errors.Is(err, client.ErrUnknownStream) && !plain {
@@ -365,6 +366,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	switch {
 	case failed != nil:
 		return failed
+	case passed != nil && !bounded && ctx.Err() == nil: // the node has ended the subscription with it
+		return stopped(passed, filter)
 	case damaged:
 		return problem.Silent(problem.ExitError)
 	case ctx.Err() != nil && (records < v.count || bounded):

@@ -1,6 +1,8 @@
 package records
 
 import (
+	"errors"
+	"io"
 	"strings"
 	"testing"
 
@@ -22,5 +24,15 @@ func TestSubPrintsALossOnce(t *testing.T) {
 	}
 	if strings.Count(said.String(), "missing:") != 2 {
 		t.Errorf("sub prints %q", &said)
+	}
+}
+
+func TestSubSaysThatAnOffsetBeyondTheEndHasStoppedIt(t *testing.T) {
+	v := &sub{Connection: &cli.Connection{App: &cli.App{Out: io.Discard, Err: io.Discard}}}
+	all := func(yield func(client.Record, error) bool) {
+		yield(client.Record{}, &client.Error{Code: wire.CodeOffsetRange, Value: 1})
+	}
+	if err := v.read(t.Context(), "a", all, nil); !errors.Is(err, client.ErrOffsetRange) {
+		t.Errorf("sub ends with %v, want the cause", err)
 	}
 }
