@@ -51,7 +51,8 @@ func TestMorePartitions(t *testing.T) {
 // The pushed topology has the version that the client's features select.
 func TestMorePartitionsInEachTopologyVersion(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	for version, features := range []wire.Features{0, wire.FeatureReplicas, wire.FeatureReplicas | wire.FeatureSkipped, ^wire.Features(0)} {
+	for version, features := range []wire.Features{0, wire.FeatureReplicas, wire.FeatureReplicas | wire.FeatureSkipped,
+		^wire.FeatureLastTime, ^wire.Features(0)} {
 		st := Connect(t, n).StreamOf(fmt.Sprint("v", version))
 		p, hello := Dial(t, n), Hello()
 		hello.Features = features &^ wire.FeatureRates
