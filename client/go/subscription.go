@@ -257,6 +257,9 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 		s.mu.Unlock()
 		return context.Cause(ctx)
 	case <-s.done:
+		if len(sub.result) > 0 && <-sub.result == nil { // an error after the OK is for the iteration, however soon it comes
+			return nil
+		}
 		return s.err
 	}
 }
