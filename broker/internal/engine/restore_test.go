@@ -73,6 +73,7 @@ func TestRestoreRecords(t *testing.T) {
 		t.Fatalf("the first new record has offset %d: %v", ack.Offset, err)
 	}
 	for _, n := range nodes {
+		Eventually(t, "the replica is open", func() bool { return n.Replicas.Serves(st) }) // the others are a majority without it
 		p := Connect(t, n)
 		p.Send((&wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
 		h, got := Records(t, p.Recv(wire.OpRecords))
