@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -22,7 +23,8 @@ import (
 type memoryLog struct {
 	Store
 	stream   *cluster.Stream
-	subjects []string // empty: removed
+	subjects []string   // empty: removed
+	mu       sync.Mutex // guards watchers: builds begin at the same time
 	watchers []func(offsets.Set)
 	start    uint64
 	gaps     bool
@@ -62,6 +64,8 @@ func (l *memoryLog) Bounds() (start, end uint64, bytes int64) {
 }
 
 func (l *memoryLog) FollowRemovals(tell func(offsets.Set)) func() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.watchers = append(l.watchers, tell)
 	return func() {}
 }
@@ -70,6 +74,8 @@ func (l *memoryLog) Remove(records offsets.Set) error {
 	for _, r := range records {
 		clear(l.subjects[r.Start:r.End])
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, tell := range l.watchers {
 		tell(records)
 	}
