@@ -82,7 +82,8 @@ func TestOnlyCommittedRecords(t *testing.T) {
 }
 
 func TestCompactedTopic(t *testing.T) {
-	m := newMoving(t, 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "1000"})
+	// Unlike Kafka, kfake applies retention.ms to such a topic, so it must outlast the test.
+	m := newMoving(t, 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "3600000"})
 	m.produce(numbered(0, "old", 10)...)
 	m.produce(&kgo.Record{Key: []byte("key 3"), Value: []byte("new")}, &kgo.Record{Key: []byte("key 9")})
 	m.produce(&kgo.Record{Key: []byte("last"), Value: []byte("1")})
