@@ -28,7 +28,8 @@ var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too o
 // KV stores the current value of each key in a stream. All methods are safe for concurrent use.
 //
 // Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other
-// applications can read the changes with Subscribe or with a Consumer.
+// applications can read the changes with Subscribe or with a Consumer. Keys and Watch read only that subject, but a
+// record with another subject of the stream also replaces the value of its key.
 //
 // Kafka clients choose other partitions for keys. After one has written to a stream with several partitions, each call
 // asks all of them. The record that was stored last counts, and a change goes to the partition of that record. There, a
@@ -330,7 +331,7 @@ func (kv *KV) probe(ctx context.Context, key string) error {
 
 // Keys returns all keys that have a value, in order. The nodes send no values and no older records.
 func (kv *KV) Keys(ctx context.Context) ([]string, error) {
-	keys, err := kv.liveKeys(ctx, func([]byte) bool { return true })
+	keys, err := kv.liveKeys(ctx, func([]byte) bool { return true }, 0)
 	return slices.Sorted(maps.Keys(keys)), err
 }
 

@@ -9,14 +9,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// liveKeys returns the wanted keys that have a value.
-func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool) (map[string]keyVersion, error) {
+// liveKeys returns the wanted keys that have a value. expected is that of versionsIn.
+func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool, expected int) (map[string]keyVersion, error) {
 	for again := false; ; again = true {
 		st, err := kv.stream(ctx)
 		if err != nil {
 			return nil, err
 		}
-		keys, err := kv.versionsIn(ctx, st, wanted)
+		keys, err := kv.versionsIn(ctx, st, wanted, expected)
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue
@@ -26,12 +26,12 @@ func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool) (map[s
 	}
 }
 
-// versionsIn returns the newest version of each wanted key with the subject of the bucket, which may be a tombstone. It
-// leaves out the keys that a tombstone with another subject has deleted.
-func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte) bool) (map[string]keyVersion, error) {
+// versionsIn returns the newest version of each wanted key with the subject of the bucket. That may be a tombstone, or
+// have another subject. If it finds fewer keys than expected, it adds those that have only other subjects.
+func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte) bool, expected int) (map[string]keyVersion, error) {
 	keys := make(map[string]keyVersion)
 	err := kv.list(ctx, st, kv.name, func(r *Record, v keyVersion) {
-		if r.Subject != kv.name || !wanted(r.Key) { // an older node sends all subjects
+		if v.otherSubject || !wanted(r.Key) { // an older node sends all subjects
 			return
 		}
 		if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
@@ -41,13 +41,16 @@ func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte
 	if err != nil {
 		return nil, err
 	}
-	if !st.scattered.Load() { // within one partition, the node compares the subjects
+	lacking := len(keys) < expected
+	if !lacking && !st.scattered.Load() { // within one partition, the node compares the subjects
 		return keys, nil
 	}
 	for _, filter := range kv.otherFilters(st) {
 		err := kv.list(ctx, st, filter, func(r *Record, v keyVersion) {
-			if r.Subject != kv.name && v.deleted && v.replaces(keys[string(r.Key)]) {
-				delete(keys, string(r.Key))
+			known, is := keys[string(r.Key)]
+			newer, added := is && v.replaces(known), !is && lacking && wanted(r.Key)
+			if v.otherSubject && (newer || added) {
+				keys[string(r.Key)] = v
 			}
 		})
 		if err != nil && !errors.Is(err, ErrDenied) { // a listing needs only the permission for the subject of the bucket

@@ -17,8 +17,8 @@ const (
 )
 
 // watchedValues has the keys that have a value as far as a watch knows. Compaction can remove a tombstone before the
-// watch reaches it: an old one while the watch reads the current values, and any after a day. A tombstone can also have
-// another subject. So the watch compares its keys with those of the bucket.
+// watch reaches it: an old one while the watch reads the current values, and any after a day. A tombstone or a newer
+// value can also have another subject. So the watch compares its keys with those of the bucket.
 type watchedValues struct {
 	byKey     map[string]watchedValue
 	compareAt time.Time // by the wall clock, which also runs while the machine sleeps
@@ -46,31 +46,47 @@ func (w *watchedValues) compareAfter(d time.Duration) { w.compareAt = time.Now()
 
 func (w *watchedValues) due() bool { return time.Now().After(w.compareAt) }
 
-// current reports whether the watch has had no entry of a key since missing returned its deletion.
-func (w *watchedValues) current(deletion KVEntry) bool {
-	value, is := w.byKey[deletion.Key]
-	return is && value == watchedValue{deletion.Revision, deletion.Partition}
+// missedChange is an entry that the subscription of a watch will not bring.
+type missedChange struct {
+	KVEntry
+	replaces watchedValue
 }
 
-// missing returns a deletion for each key that a listing of the bucket lacks.
-func (w *watchedValues) missing(ctx context.Context, kv *KV) (deletions []KVEntry, err error) {
+// current reports whether the watch has had no entry of a key since missing returned its change.
+func (w *watchedValues) current(change missedChange) bool {
+	value, is := w.byKey[change.Key]
+	return is && value == change.replaces
+}
+
+// missing returns a deletion for each key that a listing of the bucket lacks, and the newer values with other subjects.
+func (w *watchedValues) missing(ctx context.Context, kv *KV) (changes []missedChange, err error) {
 	if len(w.byKey) == 0 {
 		return nil, nil
 	}
 	listed, err := kv.liveKeys(ctx, func(key []byte) bool {
 		_, watched := w.byKey[string(key)]
 		return watched
-	})
+	}, len(w.byKey))
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeUnsupported { // the stream is not compacted
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
 	for key, value := range w.byKey {
-		if _, is := listed[key]; !is {
-			deletions = append(deletions, KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition})
+		switch v, is := listed[key]; {
+		case !is:
+			deletion := KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition}
+			changes = append(changes, missedChange{deletion, value})
+		case v.otherSubject:
+			newest, _, err := kv.newest(ctx, key)
+			if err != nil && !errors.Is(err, ErrDenied) { // a watch needs only the permission for the subject of the bucket
+				return nil, err
+			}
+			if noteProgress(ctx); newest != nil && newest.Revision != value.revision {
+				changes = append(changes, missedChange{*newest, value})
+			}
 		}
 	}
-	slices.SortFunc(deletions, func(a, b KVEntry) int { return strings.Compare(a.Key, b.Key) })
-	return deletions, nil
+	slices.SortFunc(changes, func(a, b missedChange) int { return strings.Compare(a.Key, b.Key) })
+	return changes, nil
 }

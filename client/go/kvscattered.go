@@ -13,8 +13,9 @@ import (
 // keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
 type keyVersion struct {
 	keyorder.Version
-	partition uint32
-	deleted   bool
+	partition    uint32
+	deleted      bool
+	otherSubject bool // not that of the bucket
 }
 
 // placedEntry is an entry with its place in the stream.
@@ -38,7 +39,8 @@ func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
 }
 
 func (st *stream) versionOf(r *Record) keyVersion {
-	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition, deletes(r)}
+	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition,
+		deletes(r), r.Subject != st.name}
 	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == keyorder.Replaced {
 		v.Stored = 0
 	}

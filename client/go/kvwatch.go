@@ -93,7 +93,7 @@ func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) 
 	return more
 }
 
-// compare yields the entries up to the current end of the bucket, and then the deletions that the watch has missed. It
+// compare yields the entries up to the current end of the bucket, and then the changes that the watch has missed. It
 // yields the errors of the subscription, and returns timeouts and the errors of the listing.
 func (w *watcher) compare(ctx context.Context, yield func(KVEntry, error) bool) (more bool, err error) {
 	w.values.compareAfter(recheckAfter)
@@ -101,20 +101,20 @@ func (w *watcher) compare(ctx context.Context, yield func(KVEntry, error) bool) 
 		return more, err
 	}
 	asking, cancel := w.asking(ctx)
-	deletions, err := w.values.missing(asking, w.kv)
-	if cancel(); len(deletions) == 0 {
+	missed, err := w.values.missing(asking, w.kv)
+	if cancel(); len(missed) == 0 {
 		return true, err
 	}
 	// A listing is no snapshot: it can lack a key that changes meanwhile. The subscription has that change.
 	if more, err := w.catchUp(ctx, yield); !more || err != nil {
 		return more, err
 	}
-	for _, e := range deletions {
+	for _, e := range missed {
 		if !w.values.current(e) {
 			continue
 		}
 		w.expiring.forget(e.Key)
-		if w.values.note(e); !yield(e, nil) {
+		if w.values.note(e.KVEntry); !yield(e.KVEntry, nil) {
 			return false, nil
 		}
 	}

@@ -27,6 +27,11 @@ func keysBatch(keys ...string) []byte {
 	return b.Finish(0, false)
 }
 
+// noOtherSubjects answers the listing that follows if a watched key is not under the subject of the bucket.
+func (p *peer) noOtherSubjects(end uint64) {
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, end, end))
+}
+
 // The tombstone of "gone" had offset 1. The node removes it after it has sent the value.
 func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
@@ -42,6 +47,7 @@ func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 	p.send(recordsFrame(corr, 0, 2, 3, keysBatch("stays")))
 	p.metadata(ordersEndingAt(3))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 3, keysBatch("stays")))
+	p.noOtherSubjects(3)
 	p.metadata(ordersEndingAt(3))
 	if got := wait(t, first); got.err != nil || got.value.Key != "stays" {
 		t.Fatalf("the first entry is %+v", got)
@@ -52,7 +58,7 @@ func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
 	values := newWatchedValues()
 	values.note(KVEntry{Key: "stays"})
-	missing := async(func() ([]KVEntry, error) { return values.missing(t.Context(), kv) })
+	missing := async(func() ([]missedChange, error) { return values.missing(t.Context(), kv) })
 	p.send((&wire.Error{Code: wire.CodeUnknownStream}).AppendTo(nil, p.next(wire.OpFetch).Corr))
 	p.metadata(orders(1))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 1, keysBatch("stays")))
@@ -97,6 +103,7 @@ func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
 			p, corr, entries := pausedWatch(t, features, 4)
 			p.metadata(ordersEndingAt(4))
 			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
+			p.noOtherSubjects(5)
 			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
 			p.metadata(ordersEndingAt(5))
 			synctest.Wait()
@@ -111,6 +118,7 @@ func TestWatchKeepsAKeyThatChangesDuringTheListing(t *testing.T) {
 		p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
 		p.metadata(ordersEndingAt(4))
 		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 4, keysBatch("stays")))
+		p.noOtherSubjects(4)
 		p.send(recordsFrame(corr, 0, 4, 5, keysBatch("gone")))
 		p.metadata(ordersEndingAt(5))
 		wantRecords(t, entries(), "stays 3 false", "gone 4 false", "late 1 true")
@@ -129,6 +137,7 @@ func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
 			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("late")))
 			p.metadata(ordersEndingAt(5))
 			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "late")))
+			p.noOtherSubjects(5)
 			p.metadata(ordersEndingAt(5))
 			wantRecords(t, entries(), "stays 3 false", "late 4 false", "gone 0 true")
 		})

@@ -128,3 +128,19 @@ func TestTombstoneWithAnotherSubjectHidesTheValue(t *testing.T) {
 		b.has("")
 	}
 }
+
+func TestValueWithAnotherSubjectIsNoDeletion(t *testing.T) {
+	b := newBucket(t, false)
+	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
+	b.must(err)
+	for shift := range uint32(2) { // in the partition of the value, and in another one
+		b.produce(0, keyed("k", "old"))
+		b.produce(shift, onOtherSubject(keyed("k", "new")))
+		for first, err := range b.connect().MarkCaughtUp().Watch(nodetest.Short(t)) {
+			if err != nil || string(first.Value) != "new" {
+				t.Errorf("the watch begins with %+v, %v", first, err)
+			}
+			break
+		}
+	}
+}
