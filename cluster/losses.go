@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -88,7 +87,7 @@ func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) e
 func looksSkipped(start, end uint64) bool {
 	const longest = 1 << 48 // a partition refuses more at once
 	length := end - min(start, end)
-	whole, rest := length >= recoveryStep/2, length > math.MaxUint32 && start/recoveryStep < end/recoveryStep
+	whole, rest := length >= recoveryStep/2, start/recoveryStep < end/recoveryStep
 	return (whole || rest) && length <= longest
 }
 
