@@ -17,7 +17,8 @@ import (
 //	for rec, err := range sub.All(ctx) { … }     // new records
 //
 // The errors are those of All. After the last match in a partition, the client may read
-// the rest of the partition a second time, to make sure that there are no more matches.
+// the rest of the partition a second time, to make sure that there are no more matches. If it finds lost records there,
+// it yields ErrDataLoss before it ends, which All or another CatchUp may repeat.
 func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		left, err := s.backlog(ctx)
@@ -37,6 +38,10 @@ type backlog struct {
 	s         *Subscription
 	ends      map[partitionKey]uint64 // by unfinished partition: the offset up to which to read
 	confirmed bool                    // for each of ends, a matching record before it is still to come
+
+	// A loss after the last match moves no position, and the node's notice of it names only its end.
+	losses  map[partitionKey]*Error // those that confirm has found
+	notices map[uint64]int          // how many the iteration has yielded, by the end of the loss
 }
 
 // backlog asks the leaders where all partitions end.
@@ -53,7 +58,7 @@ func (s *Subscription) backlog(ctx context.Context) (*backlog, error) {
 }
 
 func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
-	left := &backlog{s: s, ends: make(map[partitionKey]uint64)}
+	left := &backlog{s: s, ends: make(map[partitionKey]uint64), losses: make(map[partitionKey]*Error), notices: make(map[uint64]int)}
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
 	if errors.Is(err, ErrUnknownStream) {
 		return left, nil
@@ -86,21 +91,36 @@ func (s *Subscription) nextOffset(key partitionKey) uint64 {
 	return 0
 }
 
-// check returns errCaughtUp if nothing is left. It is called between two frames.
-func (b *backlog) check(ctx context.Context) error {
+// check returns errCaughtUp if nothing is left, and before that the losses that the iteration has not yielded. It is
+// called between two frames.
+func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	c := &b.s.cursor
 	if c.pos != nil && c.pos.next.Load() >= b.ends[c.pos.key] {
 		delete(b.ends, c.pos.key)
 	}
 	if len(b.ends) > 0 && !b.confirmed && !c.hasFrames() {
 		if err := b.confirm(ctx); err != nil {
-			return err
+			return true, err
 		}
 	}
-	if len(b.ends) == 0 {
-		return errCaughtUp
+	if len(b.ends) > 0 {
+		return false, nil
 	}
-	return nil
+	for key, loss := range b.losses {
+		if delete(b.losses, key); b.notices[loss.Value] == 0 {
+			return false, loss
+		}
+		b.notices[loss.Value]--
+	}
+	return true, errCaughtUp
+}
+
+// note takes an error that the iteration yields in place of a frame.
+func (b *backlog) note(err error) {
+	b.confirmed = false // the missing records may be part of the backlog
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
+		b.notices[e.Value]++
+	}
 }
 
 // hasFrames reports whether frames have arrived that the iteration has not read.
@@ -118,16 +138,19 @@ func (b *backlog) confirm(ctx context.Context) error {
 		keys = append(keys, key)
 	}
 	last := make([]uint64, len(keys)) // offset after the last record that is still to come; 0: there is none
+	losses := make([]*Error, len(keys))
 	err := inParallel(ctx, len(keys), func(ctx context.Context, i int) error {
 		key, c := keys[i], b.s.c
 		st, end := c.topology.byID(key.stream), b.ends[key]
 		if st == nil {
 			return nil // the stream was deleted meanwhile
 		}
-		at, err := c.lastMatching(ctx, st, key.partition, b.s.filter, 1, b.s.nextOffset(key), end)
-		if err == nil && at < end {
+		search := backwardSearch{c: c, stream: st, partition: key.partition, filter: b.s.filter, start: b.s.nextOffset(key), end: end}
+		at, lacking, err := search.last(ctx, 1)
+		if err == nil && lacking == 0 {
 			last[i] = at + 1
 		}
+		losses[i] = search.loss
 		if errors.Is(err, ErrUnknownStream) {
 			return nil
 		}
@@ -139,6 +162,9 @@ func (b *backlog) confirm(ctx context.Context) error {
 	for i, key := range keys {
 		if b.ends[key] = last[i]; last[i] == 0 {
 			delete(b.ends, key)
+		}
+		if losses[i] != nil && losses[i].Value > last[i] {
+			b.losses[key] = losses[i]
 		}
 	}
 	b.confirmed = true

@@ -99,3 +99,19 @@ func TestCatchUpWithDeletedStream(t *testing.T) {
 	p.fail(fetch, wire.Error{Code: wire.CodeUnknownStream, Bits: wire.ErrorEndsCorr})
 	wantRecords(t, wait(t, r).value, "UNKNOWN_STREAM")
 }
+
+func TestCatchUpReportsALossAtTheEnd(t *testing.T) {
+	for _, noticeFirst := range []bool{false, true} {
+		_, s, p, corr := subscription(t)
+		if noticeFirst {
+			p.fail(corr, wire.Error{Code: wire.CodeDataLoss, Value: 6})
+		}
+		p.send(recordsFrame(corr, 1, 0, 1))
+		arrived(t, s, 1, 1)
+		r := runCatchUp(t, s)
+		p.metadata(ordersEndingAt(6, 1))
+		fetch, _ := p.fetch()
+		p.fail(fetch, wire.Error{Code: wire.CodeDataLoss, Bits: wire.ErrorEndsCorr, Value: 6})
+		wantRecords(t, wait(t, r).value, "DATA_LOSS")
+	}
+}

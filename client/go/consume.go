@@ -281,13 +281,13 @@ func (c *cursor) advance(ctx context.Context, left *backlog) (final bool, err er
 		default:
 			c.finishFrame()
 			if left != nil {
-				if err := left.check(ctx); err != nil {
-					return true, err
+				if final, err := left.check(ctx); err != nil {
+					return final, err
 				}
 			}
 			if final, err := c.nextFrame(ctx); err != nil {
 				if left != nil {
-					left.confirmed = false // the missing records may be part of the backlog
+					left.note(err)
 				}
 				return final, err
 			}

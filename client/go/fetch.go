@@ -256,7 +256,7 @@ func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filt
 	if from/recoveryStep < p.HighWatermark/recoveryStep {
 		var st *stream
 		if st, err = c.streamByName(ctx, name); err == nil {
-			from, err = c.lastMatching(ctx, st, partition, filter, n, p.LogStart, p.HighWatermark)
+			from, err = c.startOfLast(ctx, st, partition, filter, n, p.LogStart, p.HighWatermark)
 		}
 	}
 	return wire.Start{From: wire.FromOffset, Value: from}, err

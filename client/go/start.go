@@ -1,14 +1,11 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
-	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -132,7 +129,7 @@ func (s *Subscription) findStart(ctx context.Context, at *startPoint) error {
 	if s.start.From == wire.FromTime {
 		offset, err = s.c.offsetSince(ctx, st, at.key.partition, s.filter, s.start)
 	} else {
-		offset, err = s.c.lastMatching(ctx, st, at.key.partition, s.filter, s.start.Value, p.Start, p.HighWatermark)
+		offset, err = s.c.startOfLast(ctx, st, at.key.partition, s.filter, s.start.Value, p.Start, p.HighWatermark)
 	}
 	switch {
 	case errors.Is(err, ErrUnknownStream):
@@ -151,132 +148,4 @@ func (c *Client) offsetSince(ctx context.Context, st *stream, partition uint32, 
 		return 0, err
 	}
 	return got.First, nil
-}
-
-// The number of records that lastMatching reads in one step. The
-// first step is small, because there usually is a match near the end.
-const (
-	firstStep = 256
-	mostStep  = 64 << 10
-)
-
-// lastMatching returns the offset of the n-th last record in [start, end) that matches filter. If there are
-// fewer, it returns the first match. If there is none, it returns end. It reads backwards, in growing steps.
-func (c *Client) lastMatching(ctx context.Context, st *stream, partition uint32, filter string, n, start, end uint64) (uint64, error) {
-	at, high := end, end
-	for step := uint64(firstStep); n > 0 && high > start; step = min(4*step, mostStep) {
-		low := high - min(step, high-start)
-		var found []uint64
-		var err error
-		if found, start, err = c.matching(ctx, st, partition, filter, low, high, start, end); err != nil {
-			return 0, err
-		}
-		if take := min(n, uint64(len(found))); take > 0 {
-			at = found[uint64(len(found))-take]
-			n -= take
-		}
-		if high = low; len(found) == 0 && step == mostStep { // a recovery skips very many offsets
-			high = offsets.GapStart(start, high, mostStep, func(from, to uint64) bool {
-				return c.noneMatch(ctx, st, partition, filter, from, to)
-			})
-		}
-	}
-	return at, nil
-}
-
-// noneMatch reports whether one fetch shows that no record of [from, to) matches filter.
-func (c *Client) noneMatch(ctx context.Context, st *stream, partition uint32, filter string, from, to uint64) bool {
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
-		MaxBytes: 64 << 10, Read: wire.ReadMinOffset, MinOffset: to - 1, Filter: filter})
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e.Code == wire.CodeDataLoss && e.Value >= to
-	}
-	m := matcher{filter: cmp.Or(filter, ">")}
-	return err == nil && got.Next >= to && m.part(got, from, to) == nil && len(m.found) == 0
-}
-
-// matching returns the offsets in [from, to) of the records that match filter. It also returns where the log starts:
-// at start, or higher if retention has removed records meanwhile. The partition must have all records below end.
-func (c *Client) matching(ctx context.Context, st *stream, partition uint32, filter string, from, to, start, end uint64) (found []uint64, first uint64, err error) {
-	m := matcher{filter: cmp.Or(filter, ">")}
-	for from < to {
-		got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
-			MaxBytes: wire.MaxBatch, Read: wire.ReadMinOffset, MinOffset: end - 1, Filter: filter}) // a replica may be behind
-		if e := (*Error)(nil); errors.As(err, &e) && e.Value > from && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
-			from = e.Value
-			if e.Code == wire.CodeOffsetRange {
-				start = e.Value
-			}
-			continue
-		}
-		if err != nil {
-			return nil, 0, err
-		}
-		if err := m.part(got, from, to); err != nil {
-			return nil, 0, fmt.Errorf("tidewire: %s/%d from offset %d: %w", st.name, partition, from, publicError(err))
-		}
-		if got.Next <= from {
-			return nil, 0, protocolError("the answer to a FETCH from offset %d continues at %d, but the partition ends at %d", from, got.Next, end)
-		}
-		from = got.Next
-	}
-	return m.found, start, nil
-}
-
-// matcher collects the offsets of records that match filter. It decodes a batch only if its records have different subjects, or if some are gone.
-type matcher struct {
-	filter  string
-	found   []uint64
-	scratch []byte
-}
-
-// part adds the matching records of p in [from, to).
-func (m *matcher) part(p *part, from, to uint64) error {
-	for rest := p.runs; len(rest) > 0; {
-		run, more, err := wire.NextRun(rest)
-		if err != nil {
-			return err
-		}
-		rest = more
-		for base, batches := run.Base, run.Batches; len(batches) > 0; {
-			b, err := wire.ParseBatch(batches)
-			if err != nil {
-				return err
-			}
-			if err := b.Verify(); err != nil {
-				return err
-			}
-			if err := m.batch(&b, base, from, to); err != nil {
-				return err
-			}
-			base += uint64(b.Span)
-			batches = batches[len(b.Bytes):]
-		}
-	}
-	return nil
-}
-
-func (m *matcher) batch(b *wire.Batch, base, from, to uint64) error {
-	if !b.Mixed() && b.Span == b.Count { // otherwise some of its records may be gone
-		if wire.Match(m.filter, b.Subject) {
-			for at := max(base, from); at < min(base+uint64(b.Span), to); at++ {
-				m.found = append(m.found, at)
-			}
-		}
-		return nil
-	}
-	raw, err := b.Raw(m.scratch)
-	if err != nil {
-		return err
-	}
-	if b.Compressed() {
-		m.scratch = raw
-	}
-	it := b.Iterate(raw)
-	for rec := (wire.Record{}); it.Next(&rec); {
-		if at := base + uint64(rec.OffsetDelta); at >= from && at < to && wire.Match(m.filter, rec.Subject) {
-			m.found = append(m.found, at)
-		}
-	}
-	return it.Err()
 }

@@ -50,16 +50,45 @@ func TestErasedRecordsAreNoPartOfALoss(t *testing.T) {
 	}
 }
 
+// No match before the loss has survived, but the lost records may have had some.
+func TestLastMatchesMayBeLost(t *testing.T) {
+	w := newGapWorld(t)
+	c := w.connect()
+	wantLast := func(n, wantRecords, wantLosses int) {
+		t.Helper()
+		records, losses := 0, 0
+		for _, err := range must(c.Subscribe(w.ctx, "a.rare", client.FromLastN(n))).CatchUp(w.ctx) {
+			if errors.Is(err, client.ErrDataLoss) {
+				losses++
+			} else if w.ok(err, "read") {
+				records++
+			}
+		}
+		if records != wantRecords || losses != wantLosses {
+			t.Errorf("the last %d: %d records and %d losses, want %d and %d", n, records, losses, wantRecords, wantLosses)
+		}
+	}
+	wantLast(1, 0, 1)
+	must(c.Publish(w.ctx, client.Message{Subject: "a.rare"}))
+	wantLast(1, 1, 0)
+	wantLast(2, 1, 1)
+	w.dismiss()
+	wantLast(2, 1, 0)
+}
+
 // Retention deletes whole segments, and one can end inside a gap.
 func TestCopyBeginsInsideAGap(t *testing.T) {
 	w := newCluster(t, 1)
-	w.create(&adminv1.Stream{Name: "copy", Restoring: true})
-	w.ok(w.admin(w.machines[0], func(ctx context.Context, conn *grpc.ClientConn) error {
-		request := &adminv1.RestoreRecordsRequest{Id: 1, StartOffset: resumed - resumed/10, EndOffset: resumed}
-		return errorOf(adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request))
-	}), "restore")
-	time.Sleep(time.Second)
-	if p := w.machines[0].replica(1, 0); p.High() != resumed || p.Span(p.Start(), p.High()) != 0 {
-		t.Errorf("the copy counts %d records in [%d, %d)", p.Span(p.Start(), p.High()), p.Start(), p.High())
+	rests := []uint64{resumed / 10, 1 << 31, 1}
+	w.create(&adminv1.Stream{Name: "copy", Restoring: true, Partitions: uint32(len(rests))})
+	for i, rest := range rests {
+		w.ok(w.admin(w.machines[0], func(ctx context.Context, conn *grpc.ClientConn) error {
+			request := &adminv1.RestoreRecordsRequest{Id: 1, Partition: uint32(i), StartOffset: resumed - rest, EndOffset: resumed}
+			return errorOf(adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request))
+		}), "restore")
+		time.Sleep(time.Second)
+		if p := w.machines[0].replica(1, i); p.High() != resumed || p.Span(p.Start(), p.High()) != 0 {
+			t.Errorf("the copy counts %d records in [%d, %d)", p.Span(p.Start(), p.High()), p.Start(), p.High())
+		}
 	}
 }
