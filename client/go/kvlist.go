@@ -30,7 +30,7 @@ func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool, expect
 // have another subject. If it finds fewer keys than expected, it adds those that have only other subjects.
 func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte) bool, expected int) (map[string]keyVersion, error) {
 	keys := make(map[string]keyVersion)
-	err := kv.list(ctx, st, kv.name, func(r *Record, v keyVersion) {
+	err := kv.list(ctx, st, wire.Fetch{Filter: kv.name, KeysOnly: true}, func(r *Record, v keyVersion) {
 		if v.otherSubject || !wanted(r.Key) { // an older node sends all subjects
 			return
 		}
@@ -45,19 +45,27 @@ func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte
 	if !lacking && !st.scattered.Load() { // within one partition, the node compares the subjects
 		return keys, nil
 	}
-	for _, filter := range kv.otherFilters(st) {
-		err := kv.list(ctx, st, filter, func(r *Record, v keyVersion) {
-			known, is := keys[string(r.Key)]
-			newer, added := is && v.replaces(known), !is && lacking && wanted(r.Key)
-			if v.otherSubject && (newer || added) {
-				keys[string(r.Key)] = v
+	return keys, kv.listOtherSubjects(ctx, st, wire.Fetch{KeysOnly: true}, func(r *Record, v keyVersion) {
+		known, is := keys[string(r.Key)]
+		if newer, added := is && v.replaces(known), !is && lacking && wanted(r.Key); newer || added {
+			keys[string(r.Key)] = v
+		}
+	})
+}
+
+// listOtherSubjects is list for the subjects besides that of the bucket, as far as the client may read them.
+func (kv *KV) listOtherSubjects(ctx context.Context, st *stream, what wire.Fetch, visit func(*Record, keyVersion)) error {
+	for _, what.Filter = range kv.otherFilters(st) {
+		err := kv.list(ctx, st, what, func(r *Record, v keyVersion) {
+			if v.otherSubject {
+				visit(r, v)
 			}
 		})
-		if err != nil && !errors.Is(err, ErrDenied) { // a listing needs only the permission for the subject of the bucket
-			return nil, err
+		if err != nil && !errors.Is(err, ErrDenied) {
+			return err
 		}
 	}
-	return keys, nil
+	return nil
 }
 
 // otherFilters returns what the stream captures besides the subject of the bucket.
@@ -72,11 +80,11 @@ func (kv *KV) otherFilters(st *stream) (filters []string) {
 	return filters
 }
 
-// list visits the newest record of each key in each partition, without its value, if it matches a filter.
-func (kv *KV) list(ctx context.Context, st *stream, filter string, visit func(*Record, keyVersion)) error {
+// list visits the newest record of each key in each partition. It uses Filter and KeysOnly of what.
+func (kv *KV) list(ctx context.Context, st *stream, what wire.Fetch, visit func(*Record, keyVersion)) error {
 	for partition := range *st.producers.Load() {
 		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable,
-			Filter: filter, Newest: true, KeysOnly: true}
+			Filter: what.Filter, Newest: true, KeysOnly: what.KeysOnly}
 		for more := true; more; {
 			got, err := kv.c.read(ctx, st, &m)
 			if err != nil {

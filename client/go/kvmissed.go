@@ -49,6 +49,7 @@ func (w *watchedValues) due() bool { return time.Now().After(w.compareAt) }
 // missedChange is an entry that the subscription of a watch will not bring.
 type missedChange struct {
 	KVEntry
+	record   *Record // nil if the key is gone
 	replaces watchedValue
 }
 
@@ -72,19 +73,28 @@ func (w *watchedValues) missing(ctx context.Context, kv *KV) (changes []missedCh
 	} else if err != nil {
 		return nil, err
 	}
+	st, err := kv.stream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	replaced := make(map[string]keyVersion)
 	for key, value := range w.byKey {
 		switch v, is := listed[key]; {
 		case !is:
 			deletion := KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition}
-			changes = append(changes, missedChange{deletion, value})
-		case v.otherSubject:
-			newest, _, err := kv.newest(ctx, key)
-			if err != nil && !errors.Is(err, ErrDenied) { // a watch needs only the permission for the subject of the bucket
-				return nil, err
+			changes = append(changes, missedChange{deletion, nil, value})
+		case v.otherSubject && st.revision([]byte(key), v.partition, v.Offset) != value.revision:
+			replaced[key] = v
+		}
+	}
+	if len(replaced) > 0 {
+		err = kv.listOtherSubjects(ctx, st, wire.Fetch{}, func(r *Record, v keyVersion) {
+			if known, is := replaced[string(r.Key)]; is && v.Compare(known.Version) >= 0 {
+				changes = append(changes, missedChange{st.entryOf(r), r, w.byKey[string(r.Key)]})
 			}
-			if noteProgress(ctx); newest != nil && newest.Revision != value.revision {
-				changes = append(changes, missedChange{*newest, value})
-			}
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
 	slices.SortFunc(changes, func(a, b missedChange) int { return strings.Compare(a.Key, b.Key) })

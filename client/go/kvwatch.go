@@ -113,7 +113,9 @@ func (w *watcher) compare(ctx context.Context, yield func(KVEntry, error) bool) 
 		if !w.values.current(e) {
 			continue
 		}
-		w.expiring.forget(e.Key)
+		if w.expiring.forget(e.Key); e.record != nil {
+			w.expiring.note(e.record, e.Revision)
+		}
 		if w.values.note(e.KVEntry); !yield(e.KVEntry, nil) {
 			return false, nil
 		}

@@ -144,3 +144,21 @@ func TestValueWithAnotherSubjectIsNoDeletion(t *testing.T) {
 		}
 	}
 }
+
+func TestValueWithAnotherSubjectExpires(t *testing.T) {
+	b, ctx := newBucket(t, false), nodetest.Short(t)
+	kv := b.connect()
+	_, err := kv.Put(ctx, "k", []byte("old"))
+	b.must(err)
+	_, err = kv.Put(ctx, "k", []byte("new"), client.TTL(500*time.Millisecond), func(m *client.Message) { m.Subject = "users.eu" })
+	b.must(err)
+	value := ""
+	for e, err := range kv.MarkCaughtUp().Watch(ctx) {
+		if b.must(err); !e.CaughtUp {
+			value = string(e.Value)
+		}
+		if value == "" {
+			break
+		}
+	}
+}
