@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
-// skipped reports whether a range of Partition.Lost is the gap of a recovery. Corrupt ranges are much shorter.
-func (r Range) skipped() bool { return r.End-r.First > math.MaxUint32 }
+// skipped reports whether a range of Partition.Lost is the gap of a recovery.
+func (r Range) skipped() bool { return offsets.LooksSkipped(r.First, r.End) }
 
 // Loss describes a range of Partition.Lost.
 func (r Range) Loss() string {

@@ -76,19 +76,12 @@ func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) 
 // NoteCopiedGap is called before a restore or a mirror leaves the offsets [start, end) free. If they look like the gap of
 // a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
 func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) error {
-	if !looksSkipped(start, end) || c.State().AllRead(FormatKnownLosses) != nil {
+	const longest = 1 << 48 // a partition refuses more at once
+	if !offsets.LooksSkipped(start, end) || end-start > longest || c.State().AllRead(FormatKnownLosses) != nil {
 		return nil
 	}
 	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource, Dismissed: true}}})
 	return err
-}
-
-// looksSkipped reports whether the free offsets [start, end) are the gap of a recovery, or what retention has left of one.
-func looksSkipped(start, end uint64) bool {
-	const longest = 1 << 48 // a partition refuses more at once
-	length := end - min(start, end)
-	whole, rest := length >= recoveryStep/2, start/recoveryStep < end/recoveryStep
-	return (whole || rest) && length <= longest
 }
 
 // ReportCopiedLoss records offsets that a restore has left free as an open loss.
@@ -178,7 +171,7 @@ func (p *Partition) addCopied(l Loss) bool {
 	if len(others) >= maxCopiedLosses {
 		return false
 	}
-	if l.End-l.Start < recoveryStep/2 {
+	if !offsets.LooksSkipped(l.Start, l.End) {
 		l.Cause = LostCorruptAtSource
 	}
 	p.Losses = sortedLosses(append(others, l))

@@ -83,3 +83,12 @@ func TestClusterRecoveryPassesMissedRecoveries(t *testing.T) {
 		t.Errorf("the partition continues at offset %d, but had reached %d", next, used)
 	}
 }
+
+func TestRestOfACopiedGapIsNoCorruption(t *testing.T) {
+	var p Partition
+	p.addCopied(Loss{Start: 5, End: 10, Cause: LostAtSource})
+	p.addCopied(Loss{Start: recoveryStep - 5, End: recoveryStep, Cause: LostAtSource})
+	if p.Losses[0].Cause != LostCorruptAtSource || p.Losses[1].Cause != LostAtSource {
+		t.Errorf("got %+v", p.Losses)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -27,9 +28,7 @@ type Recovery struct {
 	Resume uint64 `json:"resume,omitempty"` // offset of the next record; 0 before step 2, and without a Cause
 }
 
-// recoveryStep separates the offsets before a recovery from those after it. Nobody knows where the lost replicas ended,
-// and a reader may have saved any offset up to there. At 100,000 records a second, half a step lasts 57 days.
-const recoveryStep = 1_000_000_000_000
+const recoveryStep = offsets.RecoveryStep
 
 // missedRecoveries is how many recoveries of a partition the survivor of a cluster may have missed.
 const missedRecoveries = 9

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -235,9 +236,6 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 	return p, nil
 }
 
-// A recovery that may have lost records skips to a multiple of recoveryStep.
-const recoveryStep = 1_000_000_000_000
-
 // lastOf returns where the last n records begin. Only across skipped offsets does it have to read them.
 func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filter string, n uint64) (wire.Start, error) {
 	s, err := c.Stream(ctx, name)
@@ -253,7 +251,7 @@ func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filt
 	}
 	p := s.Partitions[partition]
 	from := p.HighWatermark - min(n, p.HighWatermark-p.LogStart)
-	if from/recoveryStep < p.HighWatermark/recoveryStep {
+	if from/offsets.RecoveryStep < p.HighWatermark/offsets.RecoveryStep {
 		var st *stream
 		if st, err = c.streamByName(ctx, name); err == nil {
 			from, err = c.startOfLast(ctx, st, partition, filter, n, p.LogStart, p.HighWatermark)

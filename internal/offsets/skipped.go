@@ -5,6 +5,17 @@ import (
 	"slices"
 )
 
+// RecoveryStep separates the offsets before a recovery from those after it. Nobody knows where the lost replicas ended,
+// and a reader may have saved any offset up to there. At 100,000 records a second, half a step lasts 57 days.
+const RecoveryStep = 1_000_000_000_000
+
+// LooksSkipped reports whether [start, end), which has no records, is the gap of a recovery, or what retention has left
+// of one. It is for copies, which know only the offsets of their source.
+func LooksSkipped(start, end uint64) bool {
+	whole, rest := end-min(start, end) >= RecoveryStep/2, start/RecoveryStep < end/RecoveryStep
+	return whole || rest
+}
+
 // Skipped is the offsets of a partition that recoveries have skipped: 10^12 or more each time. So code that counts or
 // visits the records between two offsets asks Skipped, and does not subtract them. Nil has none.
 type Skipped Set
