@@ -70,18 +70,24 @@ func TestHealthyPartitionExceedsItsShare(t *testing.T) {
 	w.create(&adminv1.Stream{Name: "orders", Replicas: 3})
 	o := &outage{world: w, at: w.machines[0], value: make([]byte, 100_000)}
 	post := func(ctx context.Context) error { return o.post(ctx, "/orders") }
-	w.succeeds("the first publish", patience, post)
-	results := make(chan error, 26)
-	for range cap(results) {
-		go func() { results <- post(w.ctx) }()
+	burst := func(count int, publish func(context.Context) error) {
+		w.succeeds("the first publish", patience, publish)
+		results := make(chan error, count)
+		for range count {
+			go func() { results <- publish(w.ctx) }()
+		}
+		for range count {
+			w.ok(<-results, "one of many publishes")
+		}
 	}
-	for range cap(results) {
-		w.ok(<-results, "one of many publishes")
-	}
+	service := o.logServiceAt(o.at)
+	burst(26, post)
+	burst(45, func(ctx context.Context) error {
+		return errorOf(service.Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "orders", Value: o.value}}))
+	})
 
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
-	service := o.logServiceAt(o.at)
 	for range 800 {
 		go service.Consume(ctx, &logv1.ConsumeRequest{Stream: "orders", MaxWait: durationpb.New(20 * time.Second),
 			Start: &logv1.Start{From: &logv1.Start_Next{}}})

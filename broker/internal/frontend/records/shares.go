@@ -98,7 +98,7 @@ func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patie
 	if held.answer == nil {
 		held.answer = make(chan struct{})
 	}
-	if !s.memory.Transit.LeavesRoom(held.transit + held.delayed) {
+	if !s.memory.Transit.LeavesRoom(min(held.transit+held.delayed, s.memory.Transit.Used())) { // the tickets are estimates
 		return held.answer, 0
 	}
 	held.delayed += t.transit
