@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -39,9 +41,9 @@ type backlog struct {
 	ends      map[partitionKey]uint64 // by unfinished partition: the offset up to which to read
 	confirmed bool                    // for each of ends, a matching record before it is still to come
 
-	// A loss after the last match moves no position, and the node's notice of it names only its end.
-	losses  map[partitionKey]*Error // those that confirm has found
-	notices map[uint64]int          // how many the iteration has yielded, by the end of the loss
+	// A loss after the last match moves no position, so CatchUp cannot wait for the node's notice of it.
+	losses  []*Error       // those that confirm has found
+	yielded map[Error]bool // those that the iteration has yielded
 }
 
 // backlog asks the leaders where all partitions end.
@@ -58,7 +60,7 @@ func (s *Subscription) backlog(ctx context.Context) (*backlog, error) {
 }
 
 func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
-	left := &backlog{s: s, ends: make(map[partitionKey]uint64), losses: make(map[partitionKey]*Error), notices: make(map[uint64]int)}
+	left := &backlog{s: s, ends: make(map[partitionKey]uint64), yielded: make(map[Error]bool)}
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
 	if errors.Is(err, ErrUnknownStream) {
 		return left, nil
@@ -75,12 +77,30 @@ func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
 			if p.Leader == 0 {
 				return nil, notServed(info.Name, uint32(n))
 			}
-			if key := (partitionKey{info.ID, uint32(n)}); s.nextOffset(key) < p.HighWatermark {
+			key := partitionKey{info.ID, uint32(n)}
+			switch next := s.nextOffset(key); {
+			case next < p.HighWatermark:
 				left.ends[key] = p.HighWatermark
+			case next > p.HighWatermark:
+				if err := s.c.checkNotBeyond(ctx, key, s.filter, next); err != nil {
+					return nil, err
+				}
 			}
 		}
 	}
 	return left, nil
+}
+
+// checkNotBeyond returns ErrOffsetRange if a position is above the end of its partition. Only a read can tell, because
+// the reader may be ahead of the end that a new leader has reported.
+func (c *Client) checkNotBeyond(ctx context.Context, key partitionKey, filter string, next uint64) error {
+	st := c.topology.byID(key.stream)
+	if st == nil {
+		return nil // the stream was deleted meanwhile
+	}
+	from := wire.Start{From: wire.FromOffset, Value: next}
+	_, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: key.partition, Start: from, MaxBytes: 1, Filter: filter})
+	return err
 }
 
 // nextOffset returns the offset of the next record to deliver, or 0 in a new partition.
@@ -106,11 +126,11 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	if len(b.ends) > 0 {
 		return false, nil
 	}
-	for key, loss := range b.losses {
-		if delete(b.losses, key); b.notices[loss.Value] == 0 {
+	for _, loss := range b.losses {
+		if !b.yielded[*loss] {
+			b.note(loss)
 			return false, loss
 		}
-		b.notices[loss.Value]--
 	}
 	return true, errCaughtUp
 }
@@ -119,7 +139,7 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 func (b *backlog) note(err error) {
 	b.confirmed = false // the missing records may be part of the backlog
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
-		b.notices[e.Value]++
+		b.yielded[*e] = true
 	}
 }
 
@@ -138,7 +158,7 @@ func (b *backlog) confirm(ctx context.Context) error {
 		keys = append(keys, key)
 	}
 	last := make([]uint64, len(keys)) // offset after the last record that is still to come; 0: there is none
-	losses := make([]*Error, len(keys))
+	losses := make([]map[uint64]*Error, len(keys))
 	err := inParallel(ctx, len(keys), func(ctx context.Context, i int) error {
 		key, c := keys[i], b.s.c
 		st, end := c.topology.byID(key.stream), b.ends[key]
@@ -150,7 +170,7 @@ func (b *backlog) confirm(ctx context.Context) error {
 		if err == nil && lacking == 0 {
 			last[i] = at + 1
 		}
-		losses[i] = search.loss
+		losses[i] = search.losses
 		if errors.Is(err, ErrUnknownStream) {
 			return nil
 		}
@@ -163,8 +183,10 @@ func (b *backlog) confirm(ctx context.Context) error {
 		if b.ends[key] = last[i]; last[i] == 0 {
 			delete(b.ends, key)
 		}
-		if losses[i] != nil && losses[i].Value > last[i] {
-			b.losses[key] = losses[i]
+		for _, end := range slices.Sorted(maps.Keys(losses[i])) {
+			if end > last[i] {
+				b.losses = append(b.losses, losses[i][end])
+			}
 		}
 	}
 	b.confirmed = true

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -100,18 +101,30 @@ func TestCatchUpWithDeletedStream(t *testing.T) {
 	wantRecords(t, wait(t, r).value, "UNKNOWN_STREAM")
 }
 
+// The losses of two partitions usually end at the same offset.
 func TestCatchUpReportsALossAtTheEnd(t *testing.T) {
-	for _, noticeFirst := range []bool{false, true} {
+	for noticed, want := range map[string]int{"": 1, "orders/0": 1, "orders/1": 2} {
 		_, s, p, corr := subscription(t)
-		if noticeFirst {
-			p.fail(corr, wire.Error{Code: wire.CodeDataLoss, Value: 6})
+		if noticed != "" {
+			p.fail(corr, wire.Error{Code: wire.CodeDataLoss, Value: 6, Message: noticed})
 		}
-		p.send(recordsFrame(corr, 1, 0, 1))
-		arrived(t, s, 1, 1)
+		p.send(recordsFrame(corr, 1, 6, 7))
+		arrived(t, s, 1, 7)
 		r := runCatchUp(t, s)
-		p.metadata(ordersEndingAt(6, 1))
+		p.metadata(ordersEndingAt(6, 7))
 		fetch, _ := p.fetch()
-		p.fail(fetch, wire.Error{Code: wire.CodeDataLoss, Bits: wire.ErrorEndsCorr, Value: 6})
-		wantRecords(t, wait(t, r).value, "DATA_LOSS")
+		p.fail(fetch, wire.Error{Code: wire.CodeDataLoss, Bits: wire.ErrorEndsCorr, Value: 6, Message: "orders/0"})
+		wantRecords(t, wait(t, r).value, slices.Repeat([]string{"DATA_LOSS"}, want)...)
 	}
+}
+
+func TestCatchUpBeyondTheEnd(t *testing.T) {
+	_, s, p, corr := subscription(t)
+	p.send(recordsFrame(corr, 0, 0, 2, newBatch("0", "1")))
+	read(t, s, 2)
+	r := runCatchUp(t, s)
+	p.metadata(ordersEndingAt(1, 0))
+	fetch, _ := p.fetch()
+	p.fail(fetch, wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorEndsCorr, Value: 1})
+	wantRecords(t, wait(t, r).value, wire.CodeOffsetRange.String())
 }

@@ -18,16 +18,18 @@ type backwardSearch struct {
 	filter     string
 	start, end uint64 // start rises if retention removes records meanwhile
 
-	loss *Error // the highest DATA_LOSS that the search has passed; its records may have matched
+	// The search passes lost records, which may have matched.
+	losses map[uint64]*Error // by their end
+	lostAt uint64            // the lowest offset that it has found lost
 }
 
 // startOfLast returns where a reader of the last n matching records in [start, end) begins. If some of them may be lost,
-// that is before the loss, so the reader is told.
+// that is at the loss, so the reader is told.
 func (c *Client) startOfLast(ctx context.Context, st *stream, partition uint32, filter string, n, start, end uint64) (uint64, error) {
 	s := backwardSearch{c: c, stream: st, partition: partition, filter: filter, start: start, end: end}
 	at, lacking, err := s.last(ctx, n)
-	if lacking > 0 && s.loss != nil {
-		at = s.start
+	if lacking > 0 && s.losses != nil {
+		at = min(at, max(s.lostAt, s.start))
 	}
 	return at, err
 }
@@ -64,8 +66,11 @@ func (s *backwardSearch) last(ctx context.Context, n uint64) (at, lacking uint64
 func (s *backwardSearch) fetch(ctx context.Context, from uint64, maxBytes uint32) (*part, error) {
 	got, err := s.c.read(ctx, s.stream, &wire.Fetch{Stream: s.stream.id, Partition: s.partition, Filter: s.filter,
 		Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: maxBytes, Read: wire.ReadMinOffset, MinOffset: s.end - 1})
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss && (s.loss == nil || e.Value >= s.loss.Value) {
-		s.loss = e
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
+		if s.losses == nil {
+			s.losses, s.lostAt = make(map[uint64]*Error), from
+		}
+		s.losses[e.Value], s.lostAt = e, min(s.lostAt, from)
 	}
 	return got, err
 }

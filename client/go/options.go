@@ -210,7 +210,7 @@ func FromLast() Start { return FromLastN(1) }
 // FromLastN begins with the last n records of each partition. A subscription counts only
 // records that match its filter. If there are fewer than n, reading begins with the first
 // of them. If there are none, or if n is below 1, FromLastN is the same as FromNext. But if there are fewer than n and
-// the partition has lost records, reading begins at its start, and so reports the loss.
+// earlier records are lost, reading begins with ErrDataLoss.
 //
 // To find these records, Subscribe reads each partition backwards before it returns. This takes a moment if the records are near
 // the end. If a partition has fewer than n, Subscribe reads all of it: five million small records take two or three seconds.

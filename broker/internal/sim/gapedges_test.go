@@ -72,6 +72,9 @@ func TestLastMatchesMayBeLost(t *testing.T) {
 	must(c.Publish(w.ctx, client.Message{Subject: "a.rare"}))
 	wantLast(1, 1, 0)
 	wantLast(2, 1, 1)
+	if _, err := c.Fetch(w.ctx, "a", 0, client.FromLastN(2), client.Matching("a.rare")); !errors.Is(err, client.ErrDataLoss) {
+		t.Errorf("a fetch of the last 2: %v", err)
+	}
 	w.dismiss()
 	wantLast(2, 1, 0)
 }
