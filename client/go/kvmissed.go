@@ -77,20 +77,21 @@ func (w *watchedValues) missing(ctx context.Context, kv *KV) (changes []missedCh
 	if err != nil {
 		return nil, err
 	}
-	replaced := make(map[string]keyVersion)
+	replaced := make(map[string]int) // index in changes; it stays a deletion if the new value expires before it is read
 	for key, value := range w.byKey {
-		switch v, is := listed[key]; {
-		case !is:
-			deletion := KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition}
-			changes = append(changes, missedChange{deletion, nil, value})
-		case v.otherSubject && st.revision([]byte(key), v.partition, v.Offset) != value.revision:
-			replaced[key] = v
+		if v, is := listed[key]; is {
+			if !v.otherSubject || st.revision([]byte(key), v.partition, v.Offset) == value.revision {
+				continue
+			}
+			replaced[key] = len(changes)
 		}
+		deletion := KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition}
+		changes = append(changes, missedChange{KVEntry: deletion, replaces: value})
 	}
 	if len(replaced) > 0 {
 		err = kv.listOtherSubjects(ctx, st, wire.Fetch{}, func(r *Record, v keyVersion) {
-			if known, is := replaced[string(r.Key)]; is && v.Compare(known.Version) >= 0 {
-				changes = append(changes, missedChange{st.entryOf(r), r, w.byKey[string(r.Key)]})
+			if i, is := replaced[string(r.Key)]; is && v.replaces(listed[string(r.Key)]) {
+				changes[i].KVEntry, changes[i].record = st.entryOf(r), r
 			}
 		})
 		if err != nil {

@@ -11,7 +11,9 @@ import (
 )
 
 // keysBatch encodes a value of each key, or a tombstone if it has the prefix "-".
-func keysBatch(keys ...string) []byte {
+func keysBatch(keys ...string) []byte { return keysBatchOn("orders", keys...) }
+
+func keysBatchOn(subject string, keys ...string) []byte {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
 	for _, key := range keys {
@@ -20,7 +22,7 @@ func keysBatch(keys ...string) []byte {
 		if deleted {
 			headers = []wire.Header{{Name: []byte(deletedHeader)}}
 		}
-		if err := b.Append("orders", []byte(key), nil, headers, 1000); err != nil {
+		if err := b.Append(subject, []byte(key), nil, headers, 1000); err != nil {
 			panic(err)
 		}
 	}
@@ -63,6 +65,19 @@ func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 	p.metadata(orders(1))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 1, keysBatch("stays")))
 	if got := wait(t, missing); got.err != nil || len(got.value) > 0 {
+		t.Fatalf("%+v", got)
+	}
+}
+
+func TestWatchOfAReplacementThatExpiresBeforeItIsRead(t *testing.T) {
+	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
+	values := newWatchedValues()
+	values.note(KVEntry{Key: "k"})
+	missing := async(func() ([]missedChange, error) { return values.missing(t.Context(), kv) })
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 2))
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 1, 2, keysBatchOn("orders.eu", "k")))
+	p.noOtherSubjects(2)
+	if got := wait(t, missing); len(got.value) != 1 || !got.value[0].Deleted {
 		t.Fatalf("%+v", got)
 	}
 }
