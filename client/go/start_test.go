@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -79,6 +80,24 @@ func TestFromNextWithoutLeader(t *testing.T) {
 	if got := wait(t, r); got.err != nil {
 		t.Error(got.err)
 	}
+}
+
+func TestFromNextWithSilentLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "a:1", "b:1")
+		c := n.connect("a:1")
+		p := n.accept("a:1")
+		r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "orders.>", FromNext()) })
+		s := orders(1)
+		s.Partitions[0].Leader = 2
+		p.metadata(s)
+		n.accept("b:1").next(wire.OpMetadata)
+		p.metadata(ordersEndingAt(10))
+		p.wantSubscribe("[{7 0 10}]")
+		if got := wait(t, r); got.err != nil {
+			t.Error(got.err)
+		}
+	})
 }
 
 // wantSubscribe waits for a SUBSCRIBE that begins at the first record, except in partitions with these positions.

@@ -568,7 +568,7 @@ func (c *Client) metadataOf(ctx context.Context, node uint64, m wire.Metadata) (
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, nodeTimeout, fmt.Errorf("%w: node %d: %w", ErrDisconnected, node, errSilent))
 	defer cancel()
 	frames, err := cn.call(ctx, m.AppendTo)
 	if err != nil {
