@@ -116,6 +116,6 @@ func AmongLost(lost subjectindex.Loss) error {
 	if lost.Count == 0 {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are corrupt on disk, and no good copy exists",
+	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are lost: no good copy exists",
 		lost.Start+1, lost.End)} // a sequence is its offset plus 1
 }
