@@ -184,12 +184,14 @@ func TestDelaysFillQueue(t *testing.T) {
 	j.add("", "later", time.Hour) // the queue does not get to these two
 	j.add("", "due", 0)
 	j.join()
+	var s *diagnose.Snapshot // it has no consumers if reading the backlog takes too long
 	Eventually(t, "the queue is full", func() bool {
-		return slices.ContainsFunc(Examined(t, n).Why(diagnose.Target{}).Findings, func(f diagnose.Finding) bool {
+		s = Examined(t, n)
+		return slices.ContainsFunc(s.Why(diagnose.Target{}).Findings, func(f diagnose.Finding) bool {
 			return f.Kind == "consumer-full" && strings.Contains(f.Why, "65,537 records delayed")
 		})
 	})
-	if c := Examined(t, n).Consumers[0]; c.Delayed != consumers.MaxOpen+1 || c.Lag.Records != 1 {
+	if c := s.Consumers[0]; c.Delayed != consumers.MaxOpen+1 || c.Lag.Records != 1 {
 		t.Errorf("the queue is %v", c)
 	}
 }

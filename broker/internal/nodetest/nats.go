@@ -76,7 +76,11 @@ func (c *NatsClient) Expect(want string) {
 // Message reads a message, and returns the subject or the reply subject that comes last in its line, with its headers and data.
 func (c *NatsClient) Message() (reply, text string) {
 	c.T.Helper()
-	f := strings.Fields(c.Line())
+	line := c.Line()
+	for ; line == "PING"; line = c.Line() {
+		c.Say("PONG\r\n")
+	}
+	f := strings.Fields(line)
 	if len(f) < 4 || f[0] != "MSG" && f[0] != "HMSG" {
 		c.T.Fatalf("%q is no message", f)
 	}
