@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -89,8 +88,9 @@ func TestCopyBeginsInsideAGap(t *testing.T) {
 			request := &adminv1.RestoreRecordsRequest{Id: 1, Partition: uint32(i), StartOffset: resumed - rest, EndOffset: resumed}
 			return errorOf(adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request))
 		}), "restore")
-		time.Sleep(time.Second)
-		if p := w.machines[0].replica(1, i); p.High() != resumed || p.Span(p.Start(), p.High()) != 0 {
+		p := w.machines[0].replica(1, i)
+		w.until("the restored offsets", func() bool { return p.Start() == resumed-rest && p.High() == resumed })
+		if p.Span(p.Start(), p.High()) != 0 {
 			t.Errorf("the copy counts %d records in [%d, %d)", p.Span(p.Start(), p.High()), p.Start(), p.High())
 		}
 	}
