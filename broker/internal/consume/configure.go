@@ -78,7 +78,7 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 		if c.Configure(q.Consumer, at, &p.config); len(elsewhere) > 0 {
 			a.inheritPause(c, &elsewhere[0].ConsumerState)
 		}
-		if !p.exists && since != 0 && len(a.part.Stream().Partitions) > 1 && a.consumers.AllRead(cluster.FormatStarts) == nil {
+		if !p.exists && since != 0 && len(a.part.Stream().Partitions) > 1 && a.consumers.UseFormat(cluster.FormatStarts) == nil {
 			c.Since(q.Consumer, since)
 		}
 	})

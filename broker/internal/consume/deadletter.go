@@ -159,7 +159,7 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 		header("Tidewire-Reason", d.Reason)}
 	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
-		err = a.consumers.AllRead(cluster.FormatLetterParts)
+		err = a.consumers.UseFormat(cluster.FormatLetterParts)
 	}
 	ctx, cancel := context.WithTimeout(a.consumers.Ctx, env.RequestTimeout)
 	defer cancel()

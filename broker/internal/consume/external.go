@@ -120,7 +120,7 @@ func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.St
 }
 
 // TakesNotes returns nil if Keep and Store may be called, because all nodes read what they write.
-func (a *Partition) TakesNotes() error { return a.consumers.AllRead(cluster.FormatConsumerNotes) }
+func (a *Partition) TakesNotes() error { return a.consumers.UseFormat(cluster.FormatConsumerNotes) }
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
 // there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.

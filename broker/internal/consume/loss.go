@@ -23,7 +23,7 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
-	if a.consumers.AllRead(cluster.FormatLosses) == nil {
+	if a.consumers.UseFormat(cluster.FormatLosses) == nil {
 		a.commands.Lost(c.ID, r, count)
 	}
 }
@@ -47,7 +47,7 @@ func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 
 // noteToldLocked notes that somebody knows of the lost records below an offset.
 func (a *Partition) noteToldLocked(id, below uint64) {
-	if a.consumers.AllRead(cluster.FormatLosses) == nil {
+	if a.consumers.UseFormat(cluster.FormatLosses) == nil {
 		a.commands.Told(id, below)
 	}
 }

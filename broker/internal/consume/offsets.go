@@ -91,7 +91,7 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
 	err := wire.ValidConsumerName(r.Name)
 	if err == nil && r.Action == commitOffset {
-		err = cs.AllRead(cluster.FormatCommits)
+		err = cs.UseFormat(cluster.FormatCommits)
 	} else if err == nil {
 		err = cs.Catalog.State().AllRead(cluster.FormatCommits)
 	}

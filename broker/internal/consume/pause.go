@@ -30,7 +30,7 @@ func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
 // does nothing; see pauseExternal.
 func (a *Partition) pause(name string, until int64) error {
 	if until != 0 {
-		if err := a.consumers.AllRead(cluster.FormatPauses); err != nil {
+		if err := a.consumers.UseFormat(cluster.FormatPauses); err != nil {
 			return err
 		}
 	}
@@ -62,7 +62,7 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 
 // inheritPause adds the command that gives a new consumer the pause that it has in another partition.
 func (a *Partition) inheritPause(out *consumers.Commands, from *admin.ConsumerState) {
-	if from.PausedUntil != 0 && a.consumers.AllRead(cluster.FormatPauses) == nil {
+	if from.PausedUntil != 0 && a.consumers.UseFormat(cluster.FormatPauses) == nil {
 		out.Pause(from.Name, from.PausedUntil)
 	}
 }

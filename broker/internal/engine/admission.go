@@ -251,7 +251,7 @@ func (en *Engine) allowDelays(w *Workspace, st *cluster.Stream, it wire.Iterator
 		}
 		delayed, err := wire.CheckDelay(w.headers, st.Retention.MaxAge)
 		if err == nil && delayed {
-			err = en.AllRead(cluster.FormatDelays)
+			err = en.UseFormat(cluster.FormatDelays)
 		}
 		if err != nil {
 			return err

@@ -28,7 +28,7 @@ const mostPageBytes = 2 << 20
 func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
 	st, err := c.byNumber(ctx, auth.Describe, stream)
 	if err == nil {
-		err = c.engine.AllRead(cluster.FormatBackups)
+		err = c.engine.UseFormat(cluster.FormatBackups)
 	}
 	if err != nil {
 		return out, err
@@ -66,7 +66,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	en := c.engine
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
 	if err == nil {
-		err = en.AllRead(cluster.FormatBackups)
+		err = en.UseFormat(cluster.FormatBackups)
 	}
 	if err != nil {
 		return "", err
@@ -82,11 +82,11 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 		return "", err
 	}
 	if one.PausedUntil != 0 {
-		if err := en.AllRead(cluster.FormatPauses); err != nil {
+		if err := en.UseFormat(cluster.FormatPauses); err != nil {
 			return "", err
 		}
 	}
-	if one.Since != 0 && en.AllRead(cluster.FormatStarts) != nil {
+	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
 		one.Since = 0 // as for a consumer that is created now
 	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)

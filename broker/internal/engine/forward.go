@@ -89,7 +89,7 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, 
 	}
 	own.Owner = own
 	if len(id) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
-		if err := en.AllRead(cluster.FormatIDs); err != nil {
+		if err := en.UseFormat(cluster.FormatIDs); err != nil {
 			return err
 		}
 		own.If = &wire.Conditions{IDs: id}

@@ -35,7 +35,7 @@ func (p *Producer) setWindows(batch *Batch) error {
 		batch.KeepIDs = p.engine.Catalog.State().Uses(cluster.FormatIDWindow)
 		return nil
 	}
-	err := p.engine.AllRead(cluster.FormatIDWindow)
+	err := p.engine.UseFormat(cluster.FormatIDWindow)
 	if batch.KeepIDs = err == nil; p.window < usualWindow {
 		return nil
 	}

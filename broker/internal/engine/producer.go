@@ -120,7 +120,7 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	if conditions != nil {
 		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
-			if err := p.engine.AllRead(cluster.FormatIDs); err != nil {
+			if err := p.engine.UseFormat(cluster.FormatIDs); err != nil {
 				return err
 			}
 		}

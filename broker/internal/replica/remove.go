@@ -20,7 +20,7 @@ func (p *Partition) Remove(records offsets.Set, soon bool) error {
 	if st := p.Stream(); st.Tiering != nil || p.Tiered() {
 		return ErrNoErasure(st)
 	}
-	if err := p.replicas.AllRead(cluster.FormatRemovals); err != nil {
+	if err := p.replicas.UseFormat(cluster.FormatRemovals); err != nil {
 		return err
 	}
 	for _, command := range erase.Remove(records, soon) {

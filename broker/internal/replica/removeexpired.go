@@ -49,7 +49,7 @@ func (p *Partition) mayExpire(tiered bool) error {
 	if tiered {
 		return errNoExpiry(p.Stream())
 	}
-	return p.Erasures.replicas.AllRead(cluster.FormatErasures)
+	return p.Erasures.replicas.UseFormat(cluster.FormatErasures)
 }
 
 const (

@@ -9,7 +9,7 @@ import (
 // them. While the cluster allows such nodes, it returns nil: the defaults hold, and `tidewire why` has a note.
 func (rs *Replicas) EnforceTopicConfigs(st *cluster.Stream) kafkatopic.Settings {
 	asked := kafkatopic.FromNotes(st.Notes)
-	if len(asked.Enforced()) > 0 && rs.AllRead(cluster.FormatKafka) != nil {
+	if len(asked.Enforced()) > 0 && rs.UseFormat(cluster.FormatKafka) != nil {
 		return nil
 	}
 	return asked

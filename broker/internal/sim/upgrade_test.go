@@ -153,7 +153,7 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 			w.ok(first.setReplicas("a", uint8(nodes)), "edit")
 			w.await("move", time.Minute, w.placedOn(nodes))
 			restart(previousFormat)
-			for _, err := range []error{first.node().AllRead(cluster.FormatAges), first.node().Catalog.Use(w.ctx, cluster.NewestFormat)} {
+			for _, err := range []error{first.node().UseFormat(cluster.FormatAges), first.node().Catalog.Use(w.ctx, cluster.NewestFormat)} {
 				if !errors.Is(err, cluster.ErrUnsupported) || !strings.Contains(err.Error(), "cluster.max-format") {
 					t.Errorf("a newer format: %v", err)
 				}

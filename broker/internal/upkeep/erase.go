@@ -108,7 +108,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Eras
 	case r.Check:
 		return out, nil
 	}
-	if err := jb.AllRead(cluster.FormatErasures); err != nil {
+	if err := jb.UseFormat(cluster.FormatErasures); err != nil {
 		return out, err
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
@@ -146,7 +146,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Eras
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
 	e.Began = jb.Config().Clock().UnixMilli()
-	if jb.AllRead(cluster.FormatBackups) == nil {
+	if jb.UseFormat(cluster.FormatBackups) == nil {
 		return out, p.Raft.ControlToFree(erase.BeginCounted(&e))
 	}
 	return out, p.Raft.ControlToFree(erase.Begin(&e))

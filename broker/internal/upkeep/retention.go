@@ -124,7 +124,7 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *cluster.Stream) {
 
 // MarkAges lets records age in partitions whose time is ahead of the clock, until the node stops.
 func (jb *Jobs) MarkAges() {
-	allowed := func() bool { return jb.AllRead(cluster.FormatAges) == nil }
+	allowed := func() bool { return jb.UseFormat(cluster.FormatAges) == nil }
 	for range jb.Every(raft.AgeInterval) {
 		now := jb.disk.ClusterTime.Cap(jb.Config().Clock())
 		for _, p := range jb.replicas.Partitions.All() {

@@ -212,7 +212,7 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	defer func() { p.door.converters <- v }()
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
 	if err == nil && batch.emptyKey && st.KeepLatest > 0 { // an older replica would compact it as a record without a key
-		err = p.door.AllRead(cluster.FormatKafka)
+		err = p.door.UseFormat(cluster.FormatKafka)
 	}
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, i
 
 // KeepConsumer implements nats.Log.
 func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error) {
-	if err := l.np.AllRead(cluster.FormatConsumers); err != nil {
+	if err := l.np.UseFormat(cluster.FormatConsumers); err != nil {
 		return 0, err
 	}
 	if err := consume.Of(l.p).Command(func(c *consumers.Commands) { c.Configure(name, from, &config) }); err != nil {
