@@ -9,22 +9,22 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// adapter implements fullNode with a Config. It has the fallbacks for what the Config leaves out.
+// adapter implements admin.Node with a Config. It has the fallbacks for what the Config leaves out.
 type adapter struct {
 	calls.Inside
-	streamNode
+	admin.StreamNode
 	Access
 	cfg Config
 }
@@ -44,7 +44,7 @@ func (byNode) Sees(*auth.Identity) func(*cluster.Stream) bool {
 
 func (byNode) Acted(*auth.Identity, string, string, string, error) {}
 
-var errNoCluster = lacks("NO_CLUSTER", "this node cannot tell about a cluster")
+var errNoCluster = admin.Lacks("NO_CLUSTER", "this node cannot tell about a cluster")
 
 // part returns have as a T, or refusal.
 func part[T any](have any, refusal error) (T, error) {
@@ -62,10 +62,10 @@ func (*adapter) SeesClients(*auth.Identity) bool              { return false }
 func (*adapter) Claimed(auth.Identity, string) (string, bool) { return "", false }
 
 func (a *adapter) Consumers() (Consumers, error) {
-	return part[Consumers](a.cfg.Consumers, lacks("NO_CONSUMERS", "this node cannot tell about consumers"))
+	return part[Consumers](a.cfg.Consumers, admin.Lacks("NO_CONSUMERS", "this node cannot tell about consumers"))
 }
 
-var errNoDeclare = lacks("NO_CONSUMERS", "this node cannot create, update or pause consumers")
+var errNoDeclare = admin.Lacks("NO_CONSUMERS", "this node cannot create, update or pause consumers")
 
 func (*adapter) DeclaresConsumers() error { return errNoDeclare }
 
@@ -78,7 +78,7 @@ func (*adapter) KafkaStreams(context.Context) (map[string][]uint64, []SilentPart
 }
 
 func (a *adapter) Eraser() (Erasures, error) {
-	return part[Erasures](a.cfg.Erasures, lacks("NO_ERASURES", "this node cannot erase records"))
+	return part[Erasures](a.cfg.Erasures, admin.Lacks("NO_ERASURES", "this node cannot erase records"))
 }
 
 func (*adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
@@ -86,7 +86,7 @@ func (*adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures
 }
 
 func (*adapter) AskClients(context.Context, *roster.Query) (roster.Answer, error) {
-	return roster.Answer{}, lacks("NO_CLUSTER", "this node cannot tell which clients are connected")
+	return roster.Answer{}, admin.Lacks("NO_CLUSTER", "this node cannot tell which clients are connected")
 }
 
 func (a *adapter) MayList(id *auth.Identity, filters []string) bool {
@@ -134,7 +134,7 @@ func (a *adapter) ArchivedBytes(st *cluster.Stream) []uint64 {
 
 func (a *adapter) Restore(ctx context.Context, r Restore) (uint64, error) {
 	if a.cfg.Restore == nil {
-		return 0, lacks("NO_RESTORE", "this node cannot restore records")
+		return 0, admin.Lacks("NO_RESTORE", "this node cannot restore records")
 	}
 	return a.cfg.Restore(ctx, r)
 }
@@ -144,9 +144,4 @@ func (a *adapter) SetAutopilot(ctx context.Context, mode cluster.Mode, check boo
 		return "", errNoCluster
 	}
 	return a.cfg.SetAutopilot(ctx, mode, check)
-}
-
-// lacks returns the error for a call that needs a part which the node does not have.
-func lacks(reason, message string) error {
-	return &failure{explain.NoCluster, reason, codes.FailedPrecondition, "", message}
 }

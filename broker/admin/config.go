@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/outlook"
@@ -17,7 +18,7 @@ import (
 
 // Node is what the API needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	streamNode
+	admin.StreamNode
 	// Authorize returns an error if a client may not do something. The server asks it only if Config.Callers is nil.
 	Authorize(id *auth.Identity, action auth.Action, resource string) error
 	WireError(err error) *wire.Error // logs internal errors in full
@@ -82,6 +83,12 @@ func New(cfg Config) *Server {
 	cfg.Access = cmp.Or[adminv1.AccessServiceServer](cfg.Access, adminv1.UnimplementedAccessServiceServer{})
 	cfg.Quotas = cmp.Or[adminv1.QuotaServiceServer](cfg.Quotas, adminv1.UnimplementedQuotaServiceServer{})
 	cfg.Backups = cmp.Or[adminv1.BackupServiceServer](cfg.Backups, adminv1.UnimplementedBackupServiceServer{})
-	node := &adapter{streamNode: cfg.Node, Access: cmp.Or[Access](cfg.Callers, byNode{cfg.Node}), cfg: cfg}
+	node := &adapter{StreamNode: cfg.Node, Access: cmp.Or[Access](cfg.Callers, byNode{cfg.Node}), cfg: cfg}
 	return NewInside(node, calls.NewGate(node, cfg.Logger, cfg.Metrics), cfg)
+}
+
+// NewInside is for this module. Other programs call New.
+func NewInside(node admin.Node, gate *calls.Gate, cfg Config) *Server {
+	return admin.New(node, gate, admin.Services{Access: cfg.Access, Quotas: cfg.Quotas, Backups: cfg.Backups, Log: cfg.Log,
+		Settings: cfg.Settings, Activity: cfg.Activity})
 }

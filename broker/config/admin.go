@@ -3,24 +3,24 @@ package config
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 )
 
 // Admin returns the source in the form that the admin API needs.
-func (s *Source) Admin() admin.Settings { return forAdmin{s} }
+func (s *Source) Admin() api.Settings { return forAdmin{s} }
 
 type forAdmin struct{ source *Source }
 
-// Settings implements admin.Settings.
-func (a forAdmin) Settings() (all []admin.Setting) {
+// Settings implements api.Settings.
+func (a forAdmin) Settings() (all []api.Setting) {
 	for _, v := range a.source.Settings() {
-		all = append(all, admin.Setting{Key: v.Key, Value: v.Value, Origin: v.Origin, Default: v.DefaultText(), Doc: v.doc(),
+		all = append(all, api.Setting{Key: v.Key, Value: v.Value, Origin: v.Origin, Default: v.DefaultText(), Doc: v.doc(),
 			Reloadable: v.Reloadable, Secret: v.Secret})
 	}
 	return all
 }
 
-// Reload implements admin.Settings.
+// Reload implements api.Settings.
 func (a forAdmin) Reload(ctx context.Context) (changed, needRestart []string, err error) {
 	done, err := a.source.Reload(ctx)
 	for _, c := range done.Changed {

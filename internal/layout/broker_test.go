@@ -19,12 +19,12 @@ const brokerParts = module + "/broker/internal/"
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
 	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "roster", "quota", "subjectindex", "timeindex", "unusual",
-	"streamrules", "scope", "frontend/calls", "external",
+	"streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
 	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
 	"frontend/native",
 	"frontend/inside", "frontend/records",
-	"frontend/httpapi",
+	"frontend/httpapi", "frontend/logapi", "frontend/admin",
 	"frontend/nats", "frontend/natsport",
 	"frontend/kafka",
 	"manage", "node", "sim", "sim/run", "nodetest", "frontend/conformance",

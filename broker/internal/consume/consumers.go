@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -39,6 +39,6 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
 	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)
-	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
+	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
 	return cs
 }

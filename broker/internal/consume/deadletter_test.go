@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -65,7 +65,7 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 			}
 			DeleteBelow(t, n, jobs.ID, 1)
 			for _, want := range []int{1, 0} {
-				did, err := (n.Consumers).Redrive(ctx, admin.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+				did, err := (n.Consumers).Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
 				if err != nil || did.Published != want {
 					t.Fatalf("%+v, %v; want %d published", did, err, want)
 				}
@@ -107,7 +107,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 				got[0].Reject("cannot be read")
 			}
 			Eventually(t, "both dead letters", func() bool { return stateOf(n, jobs.ID, "workers").Floor == 2 })
-			if _, err := (n.Jobs).Erase(ctx, admin.Erase{ID: "e", Stream: dead.ID, Key: []byte("alice")}); err != nil {
+			if _, err := (n.Jobs).Erase(ctx, api.Erase{ID: "e", Stream: dead.ID, Key: []byte("alice")}); err != nil {
 				t.Fatal(err)
 			}
 			Erased(t, dead.ID, n)

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -50,7 +50,7 @@ func TestDeadLettersAfterRestore(t *testing.T) {
 				defer q.Close()
 				fetchJobs(t, q, 1)[0].Reject("no")
 				Eventually(t, "the job is finished", func() bool { return stateOf(n, streams["jobs"].ID, "workers").Floor > ack.Offset })
-				got, err := n.Consumers.Redrive(t.Context(), admin.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead", Count: 9})
+				got, err := n.Consumers.Redrive(t.Context(), api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead", Count: 9})
 				if err != nil || got.Published != 1 {
 					t.Fatalf("redrive of %s: %+v, %v; want 1 published", value, got, err)
 				}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -22,8 +22,8 @@ import (
 
 // consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
 type consumersRequest struct {
-	Name   string                `json:"name,omitempty"` // empty: all
-	Change *admin.ConsumerChange `json:"change,omitempty"`
+	Name   string              `json:"name,omitempty"` // empty: all
+	Change *api.ConsumerChange `json:"change,omitempty"`
 
 	// Routine asks for less exact counts, as every node asks all the time.
 	Routine bool `json:"routine,omitempty"`
@@ -31,7 +31,7 @@ type consumersRequest struct {
 	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
 	Settings bool `json:"settings,omitempty"`
 	// Redriven, with Settings, names a queue that has no dead letters left.
-	Redriven *admin.Redrive `json:"redriven,omitempty"`
+	Redriven *api.Redrive `json:"redriven,omitempty"`
 
 	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
 	Watched bool     `json:"watched,omitempty"`
@@ -46,9 +46,9 @@ type consumersRequest struct {
 	Count bool `json:"count,omitempty"`
 }
 
-// State is admin.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
+// State is api.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
 type State struct {
-	admin.ConsumerState
+	api.ConsumerState
 	StreamID uint64
 
 	Committed bool `json:",omitempty"` // see consumers.Consumer
@@ -181,7 +181,7 @@ func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([
 // mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
 const mostAged = 100
 
-func concerns(c *admin.ConsumerChange, p *replica.Partition) bool {
+func concerns(c *api.ConsumerChange, p *replica.Partition) bool {
 	return slices.Contains(c.Streams, p.Stream().ID) && (c.Partition == nil || *c.Partition == p.Number)
 }
 
@@ -198,7 +198,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range choose() {
-		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
+		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
 			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}}
 		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
@@ -222,7 +222,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 				s.Owner, paused = g.owner.Name, g.owner.Paused.Load()
 			}
 			if paused {
-				s.Stalled = admin.MembersPaused
+				s.Stalled = api.MembersPaused
 			} else if !g.stalled.IsZero() {
 				s.Stalled = time.Since(g.stalled)
 			}
@@ -262,7 +262,7 @@ func (a *Partition) namedLocked(name string) []*consumers.Consumer {
 // everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
 // valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing. enough may be nil. If it returns true
 // after an answer, the call does not wait for the other nodes.
-func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []api.ConsumerState, answered map[uint64]bool, err error) {
 	states, readers, answered, err := cs.askEveryone(ctx, request, enough)
 	for i := range states {
 		states[i].Readers = states[i].Unwatched
@@ -308,7 +308,7 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 
 // Consumers implements admin.Consumers. If all nodes answer and none leads a partition, that partition is usually new or
 // changes its leader. Consumers then asks again, for up to peer.StatusTime in all.
-func (cs *Consumers) Consumers(ctx context.Context, name string) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+func (cs *Consumers) Consumers(ctx context.Context, name string) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	request, streams := consumersRequest{Name: name}, cs.Catalog.State().Living()
@@ -329,7 +329,7 @@ func (cs *Consumers) Consumers(ctx context.Context, name string) (found []admin.
 }
 
 // Routine is Consumers for all of them, but asks once and reads less. More of its numbers of records are upper limits.
-func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+func (cs *Consumers) Routine(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	found, silent, _ = cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
@@ -337,25 +337,25 @@ func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, 
 }
 
 // OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
-func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []admin.ConsumerState, complete bool) {
+func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []api.ConsumerState, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	all := func(answered map[uint64]bool) bool {
 		return !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] })
 	}
 	found, answered, _ := cs.everywhere(ctx, consumersRequest{Routine: true}, all)
-	return slices.DeleteFunc(found, func(c admin.ConsumerState) bool { return c.Stream.ID != st.ID }), all(answered)
+	return slices.DeleteFunc(found, func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(answered)
 }
 
 // describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
 // error names the nodes that did not answer; the other results are valid with it.
-func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []admin.ConsumerState, silent []admin.SilentPartition, err error) {
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []api.ConsumerState, silent []api.SilentPartition, err error) {
 	found, answered, err := cs.everywhere(ctx, r, nil)
 	return found, cs.unanswered(streams, answered), err
 }
 
 // unanswered returns the partitions of streams that still exist, except those of the answered groups.
-func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]bool) (silent []admin.SilentPartition) {
+func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]bool) (silent []api.SilentPartition) {
 	catalog := cs.Catalog.State()
 	for _, st := range streams {
 		if now := catalog.Streams[st.ID]; now == nil || now.Deleted != 0 {
@@ -363,7 +363,7 @@ func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]b
 		}
 		for i, p := range st.Partitions {
 			if !answered[p.Group] {
-				silent = append(silent, admin.SilentPartition{Stream: st, Partition: uint32(i)})
+				silent = append(silent, api.SilentPartition{Stream: st, Partition: uint32(i)})
 			}
 		}
 	}
@@ -371,7 +371,7 @@ func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]b
 }
 
 // ChangeConsumer implements admin.Consumers.
-func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	if change.Reject != nil { // an older version would move the consumer
 		if err := cs.Catalog.State().AllRead(cluster.FormatReject); err != nil {
 			return nil, err
@@ -390,7 +390,7 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 			Message: "a node that may lead a partition of the consumer does not answer: repeat the call"}
 	}
-	changed := make([]admin.ConsumerState, len(states))
+	changed := make([]api.ConsumerState, len(states))
 	for i := range states {
 		changed[i] = states[i].ConsumerState
 	}

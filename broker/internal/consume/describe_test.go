@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 )
 
 func TestConsumerProgress(t *testing.T) {
@@ -12,7 +12,7 @@ func TestConsumerProgress(t *testing.T) {
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
 	consumers := func(second int) []State {
 		one := func(id, floor, high uint64, oldest time.Time) State {
-			return State{ID: id, ConsumerState: admin.ConsumerState{Floor: floor, High: high, Left: high - floor, Oldest: oldest.UnixMilli()}}
+			return State{ID: id, ConsumerState: api.ConsumerState{Floor: floor, High: high, Left: high - floor, Oldest: oldest.UnixMilli()}}
 		}
 		return []State{
 			one(1, uint64(second)*7, 1000, start),       // works
@@ -27,7 +27,7 @@ func TestConsumerProgress(t *testing.T) {
 	}
 	now := consumers(61)
 	tr.addProgress(now, at(61))
-	for i, want := range []admin.ConsumerState{{Speed: 7}, {Idle: 41 * time.Second}, {Idle: 3 * time.Second}, {}} {
+	for i, want := range []api.ConsumerState{{Speed: 7}, {Idle: 41 * time.Second}, {Idle: 3 * time.Second}, {}} {
 		if got := now[i]; got.Speed != want.Speed || got.Idle != want.Idle {
 			t.Errorf("consumer %d has speed %v and is idle for %v, want %v and %v", got.ID, got.Speed, got.Idle, want.Speed, want.Idle)
 		}

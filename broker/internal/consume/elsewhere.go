@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -82,7 +82,7 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 			index[st.ID] = len(all)
 			made := a.madeFor[name]
 			all = append(all, State{StreamID: st.ID, Since: c.Since, MadeSince: made.since,
-				ConsumerState: admin.ConsumerState{Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c),
+				ConsumerState: api.ConsumerState{Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c),
 					MadeFor: append([]uint64{st.ID}, made.streams...)}})
 		}
 		a.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -58,7 +58,7 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 }
 
 // endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none. Any node may have counted some.
-func (cs *Consumers) endRedrive(ctx context.Context, r admin.Redrive) {
+func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 	if r.Check {
 		return
 	}
@@ -74,7 +74,7 @@ func (cs *Consumers) endRedrive(ctx context.Context, r admin.Redrive) {
 }
 
 // forgetDeadLetters ends the finding about the dead letters of a queue.
-func (cs *Consumers) forgetDeadLetters(r *admin.Redrive) {
+func (cs *Consumers) forgetDeadLetters(r *api.Redrive) {
 	streams := cs.Catalog.State().Streams
 	cs.Failures.Forget(func(c *diagnose.Cause) bool {
 		st := streams[c.Stream] // another team may have a queue with this name

@@ -4,14 +4,14 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/consumers"
 )
 
 // Groups returns the consumer groups and queues with a name, or all for "", at least once for each stream. The states have only their
 // settings and State.Kafka, so no leader reads its log. silent has the partitions for which no leader answers.
-func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, silent []admin.SilentPartition) {
+func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	streams := cs.Catalog.State().Living()
@@ -39,7 +39,7 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		for _, c := range a.namedLocked(name) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
 				done[k] = true
-				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config}})
+				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config}})
 			}
 		}
 		a.mu.Unlock()

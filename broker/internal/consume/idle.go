@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/consumers"
 )
@@ -122,7 +122,7 @@ func (a *Partition) splitStates(mostSkipped int) (watched, skipped []State) {
 
 // Watched is Routine with at most one idle group for each partition. At the coordinator, it also tells all nodes which
 // groups have members.
-func (cs *Consumers) Watched(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+func (cs *Consumers) Watched(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	r := consumersRequest{Routine: true, Watched: true}

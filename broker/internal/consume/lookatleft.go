@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -35,7 +35,7 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		c.each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			if seen++; seen == 1 {
-				s.OldestRecord = &admin.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
+				s.OldestRecord = &api.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
 			}
 			if s.Config.Kind != wire.KindQueue {
 				together[wire.PartitionOf(subject, key, 2*uint32(len(a.part.Stream().Partitions)))]++
@@ -63,7 +63,7 @@ func (s *State) addFailure(mayBeErased bool) {
 		return
 	}
 	if s.OldestRecord == nil && len(s.left) > 0 && s.left[0].Start == f.Offset && !mayBeErased {
-		s.OldestRecord = &admin.UnfinishedRecord{Offset: f.Offset}
+		s.OldestRecord = &api.UnfinishedRecord{Offset: f.Offset}
 	}
 	if r := s.OldestRecord; r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {
 		r.Failures, r.LastError, r.Rejected = f.Deliveries, f.Reason, f.Rejected

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -15,11 +15,11 @@ import (
 )
 
 // described returns what the leader says about a consumer with one partition.
-func described(t *testing.T, n *node.Node, name string) admin.ConsumerState {
+func described(t *testing.T, n *node.Node, name string) api.ConsumerState {
 	t.Helper()
 	found, _ := n.Consumers.Consumers(t.Context(), name)
 	if len(found) != 1 {
-		return admin.ConsumerState{}
+		return api.ConsumerState{}
 	}
 	return found[0]
 }
@@ -53,7 +53,7 @@ func TestOldestFailure(t *testing.T) {
 	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
 	Eventually(t, "the next leader knows the failure", func() bool { return oldestOf(t, nodes[0], "mailers") == "1 jobs.mail customer-7 1 " })
 
-	if _, err := Operator(nodes[0]).Erase(t.Context(), admin.Erase{Stream: st.ID, Key: []byte("customer-7")}); err != nil {
+	if _, err := Operator(nodes[0]).Erase(t.Context(), api.Erase{Stream: st.ID, Key: []byte("customer-7")}); err != nil {
 		t.Fatal(err)
 	}
 	if r := described(t, nodes[0], "mailers").OldestRecord; r != nil && r.Offset != 2 {

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -293,7 +293,7 @@ func TestConsumersAreMoved(t *testing.T) {
 	}
 	admins := nodes[1].Consumers
 	streams := []uint64{info.ID}
-	seek := admin.ConsumerChange{Name: "workers", Streams: streams, Start: wire.Start{From: wire.FromOffset, Value: 18}, Check: true}
+	seek := api.ConsumerChange{Name: "workers", Streams: streams, Start: wire.Start{From: wire.FromOffset, Value: 18}, Check: true}
 	if changed, err := admins.ChangeConsumer(t.Context(), seek); err != nil || len(changed) != 1 || changed[0].To != 18 || changed[0].Floor != 3 {
 		t.Fatalf("a check: %+v, %v", changed, err)
 	}
@@ -314,7 +314,7 @@ func TestConsumersAreMoved(t *testing.T) {
 	if got, deliveries := p.Delivered(corr, 1); got[0].Offset != 18 || deliveries != 1 {
 		t.Fatalf("after the return: %v, %d", got, deliveries)
 	}
-	if _, err := admins.ChangeConsumer(t.Context(), admin.ConsumerChange{Name: "workers", Streams: streams, Remove: true}); err != nil {
+	if _, err := admins.ChangeConsumer(t.Context(), api.ConsumerChange{Name: "workers", Streams: streams, Remove: true}); err != nil {
 		t.Fatal(err)
 	}
 	p.Refused(wire.CodeFenced)

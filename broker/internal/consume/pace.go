@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
@@ -34,7 +34,7 @@ type consumerSample struct {
 
 // next returns the sample that follows s. known is false if s is no sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
-	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.Stalled == admin.MembersPaused
+	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.Stalled == api.MembersPaused
 	if finished := c.Passed(); afresh || finished != s.finished {
 		s.finished, s.moved = finished, now
 	}

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -61,7 +61,7 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 }
 
 // inheritPause adds the command that gives a new consumer the pause that it has in another partition.
-func (a *Partition) inheritPause(out *consumers.Commands, from *admin.ConsumerState) {
+func (a *Partition) inheritPause(out *consumers.Commands, from *api.ConsumerState) {
 	if from.PausedUntil != 0 && a.consumers.UseFormat(cluster.FormatPauses) == nil {
 		out.Pause(from.Name, from.PausedUntil)
 	}

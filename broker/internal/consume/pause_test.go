@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	service "github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -155,7 +155,7 @@ func TestChangeIsRetriableIfANodeIsGone(t *testing.T) {
 	s := openShop(t)
 	StopNode(t, s.nodes[2])
 	Eventually(t, "the change fails with a retriable NOT_LEADER", func() bool {
-		_, err := s.nodes[0].Consumers.ChangeConsumer(s.ctx, service.ConsumerChange{Name: "billing", Check: true})
+		_, err := s.nodes[0].Consumers.ChangeConsumer(s.ctx, api.ConsumerChange{Name: "billing", Check: true})
 		e, ok := errors.AsType[*wire.Error](err)
 		return ok && e.Code == wire.CodeNotLeader && e.Bits&wire.ErrorRetriable != 0
 	})

@@ -3,7 +3,7 @@ package consume
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -15,7 +15,7 @@ type Reader struct {
 }
 
 // addReaders adds readers to the members of their consumers.
-func addReaders(states []admin.ConsumerState, readers []Reader) {
+func addReaders(states []api.ConsumerState, readers []Reader) {
 	of := make(map[string][]Reader)
 	for _, r := range readers {
 		of[r.Consumer] = append(of[r.Consumer], r)

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -26,7 +26,7 @@ import (
 // A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
 // ID, and does not publish it twice.
 const (
-	redriveSuffix = admin.RedriveSuffix
+	redriveSuffix = api.RedriveSuffix
 	// redriveNotes is how many letters are published before that is noted.
 	redriveNotes = 64
 	// redriveBytes is about how many bytes of records are read at a time.
@@ -35,7 +35,7 @@ const (
 
 // redriveAnswer is what one node says.
 type redriveAnswer struct {
-	admin.Redriven
+	api.Redriven
 	Partitions []uint32 // with dead letters, that the node leads
 	More       bool     `json:",omitempty"` // the count was too small for its dead letters
 	Error      string   `json:",omitempty"` // why it has stopped
@@ -44,7 +44,7 @@ type redriveAnswer struct {
 }
 
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
-func (cs *Consumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Redriven, err error) {
+func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := cs.Catalog.State()
 	if err := state.AllRead(cluster.FormatRedrive); err != nil {
 		return out, err
@@ -87,7 +87,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Re
 }
 
 // redriveHere publishes dead letters of the partitions that this node leads.
-func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out redriveAnswer) {
+func (cs *Consumers) redriveHere(ctx context.Context, r *api.Redrive) (out redriveAnswer) {
 	left := *r
 	for _, p := range cs.replicas.Partitions.All() {
 		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
@@ -113,7 +113,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 }
 
 // redrive publishes dead letters of this partition, and adds what it did to out.
-func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *redriveAnswer) error {
+func (a *Partition) redrive(ctx context.Context, r *api.Redrive, out *redriveAnswer) error {
 	if !a.redriving.TryLock() {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
@@ -154,7 +154,7 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *redriveA
 				err = notes.upTo(l.offset)
 				notes.from = l.offset + 1 // it stays
 			case r.Check:
-				out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
+				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
 			case published == r.Count:
 				out.More = true
 				return notes.upTo(l.offset)
@@ -186,7 +186,7 @@ type letter struct {
 }
 
 // letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
-func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *admin.Redrive) (*letter, error) {
+func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redrive) (*letter, error) {
 	l, consumer, part := &letter{offset: offset}, "", ""
 	var headers []wire.Header
 	for h := range rec.Headers {
@@ -277,7 +277,7 @@ type redriveNote struct {
 }
 
 // noteName returns the name of the queue that remembers the letters of r.
-func (a *Partition) noteName(r *admin.Redrive) string {
+func (a *Partition) noteName(r *api.Redrive) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	ours := func(c *consumers.Consumer) bool {
@@ -292,7 +292,7 @@ func (a *Partition) noteName(r *admin.Redrive) string {
 }
 
 // begin makes the queue that remembers, unless there is one.
-func (n *redriveNote) begin(r *admin.Redrive) error {
+func (n *redriveNote) begin(r *api.Redrive) error {
 	defer n.Claim(n.name)()
 	n.mu.Lock()
 	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
@@ -319,7 +319,7 @@ func (n *redriveNote) begin(r *admin.Redrive) error {
 }
 
 // letters returns the letters of a chunk that were not published again.
-func (n *redriveNote) letters(chunk replica.Chunk, r *admin.Redrive) (all []letter, err error) {
+func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
 	var failed error
 	err = chunk.Records(func(rec *replica.Record) {
 		if offset := rec.Offset; failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -34,8 +34,8 @@ func TestRedrive(t *testing.T) {
 	Eventually(t, "all jobs are dead letters", func() bool { return len(FetchAll(t, leader, dead)) == 7 })
 	p.Conn.Close()
 
-	ask := admin.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
-	redrive := func(what string, r admin.Redrive, want int, all string) admin.Redriven {
+	ask := api.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
+	redrive := func(what string, r api.Redrive, want int, all string) api.Redriven {
 		t.Helper()
 		got, err := (nodes[2].Consumers).Redrive(t.Context(), r)
 		if err != nil || got.Published != want {
@@ -105,7 +105,7 @@ func TestRedriveTellsOfLostLetters(t *testing.T) {
 	p.Conn.Close()
 
 	harm(dead, "job 2")
-	ask := admin.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
+	ask := api.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
 	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err == nil || !strings.Contains(err.Error(), "offsets 1 to 1 are corrupt") {
 		t.Errorf("the first redrive: %+v, %v", got, err)
 	}

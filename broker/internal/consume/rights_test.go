@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -256,7 +256,7 @@ func TestOneOfManyMakesTheConsumer(t *testing.T) {
 func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
 	s := startTeams(t)
 	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
-	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), admin.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
+	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), api.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
 		Authorized: []scope.Consumer{{Reads: []string{"jobs.public"}}}})
 	if _, exists := consume.Of(ReplicaOn(t, s.node, s.jobs)).Stored("billing"); err != nil || len(changed) > 0 || !exists {
 		t.Errorf("changed %v, %v; the consumer exists: %t", changed, err, exists)

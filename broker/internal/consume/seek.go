@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -17,7 +17,7 @@ const previewBytes = 512 << 20
 
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
-func (a *Partition) change(c *admin.ConsumerChange, budget *int64) ([]State, error) {
+func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
@@ -29,7 +29,7 @@ func (a *Partition) change(c *admin.ConsumerChange, budget *int64) ([]State, err
 	return changed, err
 }
 
-func (a *Partition) changeClaimed(c *admin.ConsumerChange, budget *int64) (found []State, err error) {
+func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found []State, err error) {
 	defer a.Claim(c.Name)()
 	found = a.States(c.Name)
 	if len(found) == 0 || c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
@@ -83,7 +83,7 @@ func keepsFinished(c *consumers.Consumer, start, to uint64) bool {
 }
 
 // seek has a consumer go on elsewhere.
-func (a *Partition) seek(s *State, c *admin.ConsumerChange, budget *int64) (err error) {
+func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
 	if s.To, err = a.part.Resolve(c.Start); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (a *Partition) seek(s *State, c *admin.ConsumerChange, budget *int64) (err 
 		return err
 	}
 	var moreSkipped, moreRepeated bool
-	s.Moved = new(admin.Moved)
+	s.Moved = new(api.Moved)
 	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, skipped, budget)
 	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, repeated, budget)
 	s.Moved.AtMost = moreSkipped || moreRepeated
@@ -136,7 +136,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 }
 
 // reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
-func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
+func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
 	a.mu.Lock()
 	now := a.state.Consumer(s.Name)
@@ -155,7 +155,7 @@ func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	if err != nil || rec == nil || !env.Matches(s.Config.Filters, rec.Subject) {
 		return err
 	}
-	s.Rejected = &admin.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}
+	s.Rejected = &api.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}
 	if c.Check {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -63,7 +63,7 @@ func TestImpossibleTimesStopNoReader(t *testing.T) {
 		{Base: 1, Time: wire.MaxTime, Batches: batchWithTimes(t, math.MaxInt64)},
 		{Base: 2, Time: wire.MaxTime + 1, Batches: batchWithTimes(t, 1)},
 	} {
-		if _, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); (err != nil) != (run.Base == 2) {
+		if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); (err != nil) != (run.Base == 2) {
 			t.Fatalf("restoring the stored time %d: %v", run.Time, err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
@@ -68,7 +68,7 @@ func TestAdmission(t *testing.T) {
 
 			st := CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprintf("restored-%d-%t", i, mixed), KeepLatest: 1, Restoring: true})
 			run := wire.Run{Time: 1, Batches: encode(st, mixed)}
-			_, err = c.Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: run.AppendTo(nil)})
+			_, err = c.Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)})
 			check("restored", err)
 			if stored := ReplicaOn(t, n, st).Raft.HighWatermark() > 0; stored != (tc.want == 0) {
 				t.Errorf("%s: stored is %t", tc.what, stored)

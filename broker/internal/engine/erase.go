@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/cluster"
@@ -17,7 +17,7 @@ import (
 //
 // Without an ID, the client cannot ask when the erasure has ended.
 // The client needs the right for all subjects of the stream, or for the filter.
-func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	en := c.engine
 	st := en.Catalog.State().Streams[e.Stream]
 	if st == nil {
@@ -64,7 +64,7 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 func (en *Engine) Jobs() *upkeep.Jobs { return en.jobs }
 
 // eraseDetails says for the audit log what an erasure concerns. A key is a part of a record, so it says only that there is one.
-func eraseDetails(e *admin.Erase, begun []admin.Erasure) string {
+func eraseDetails(e *api.Erase, begun []api.Erasure) string {
 	details := fmt.Sprintf("subject %q, by key %t", e.Subject, len(e.Key) > 0)
 	for _, one := range begun {
 		details += fmt.Sprintf(", partition %d below offset %d", one.Partition, one.Below)
@@ -73,6 +73,6 @@ func eraseDetails(e *admin.Erase, begun []admin.Erasure) string {
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
-func (en *Engine) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
+func (en *Engine) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
 	return en.jobs.Erasures(ctx, st)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -101,7 +101,7 @@ func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[
 			add(s.Name, s.Stream)
 		}
 	}
-	silent = slices.DeleteFunc(silent, func(p admin.SilentPartition) bool { return !reads(p.Stream, nil) })
+	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return !reads(p.Stream, nil) })
 	return groups, en.coordinate(func(t *tenure, _ time.Time) error {
 		unknown := make(map[uint64]*cluster.Stream)
 		for _, p := range silent {

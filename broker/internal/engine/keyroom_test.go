@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -71,7 +71,7 @@ func TestKeysFillTheirBudget(t *testing.T) {
 	onlyNewKeysFail()
 
 	leader = nodetest.LeaderOf(t, slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader }), st)
-	if _, err := nodetest.Operator(leader).Erase(ctx, admin.Erase{Stream: st.ID}); err != nil {
+	if _, err := nodetest.Operator(leader).Erase(ctx, api.Erase{Stream: st.ID}); err != nil {
 		t.Fatal(err)
 	}
 	nodetest.Eventually(t, "a purge frees the memory", func() bool { return leader.Memory.Keys.Used() == leader.Memory.Keys.Limit() })

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -17,7 +17,7 @@ func TestMirrorKeepsTimeAndRetention(t *testing.T) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "a", Mirror: &cluster.Mirror{Source: "there"}, Retention: wire.Retention{MaxAge: time.Hour}})
 	for i, stored := range []uint64{6000, 5000} {
 		run := wire.Run{Base: uint64(i), Time: stored, Batches: Batch(t, 0, Message{Subject: "a", Value: "v"})}
-		if _, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); err != nil {
+		if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -34,14 +34,14 @@ func restoringError(st *cluster.Stream) error {
 		Message: fmt.Sprintf("stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
 }
 
-// restoreAnswer is what the leader of a partition answers to admin.Restore.
+// restoreAnswer is what the leader of a partition answers to api.Restore.
 type restoreAnswer struct {
 	End     uint64      `json:"end"`
 	Refused *wire.Error `json:"refused,omitempty"` // nil: the records are stored
 }
 
 // Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
-func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
+func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	en := c.engine
 	format := cluster.FormatRestore
 	if r.LostEnd > 0 {
@@ -102,7 +102,7 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 func hasEmptyKey(r *wire.Record) bool { return len(r.Key) == 0 && r.HasKey() }
 
 // answerRestore answers AskRestore.
-func (en *Engine) answerRestore(ctx context.Context, r admin.Restore) (a restoreAnswer, err error) {
+func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAnswer, err error) {
 	if a.End, err = en.restoreHere(ctx, &r); err != nil {
 		a.Refused = en.WireError(err)
 	}
@@ -110,7 +110,7 @@ func (en *Engine) answerRestore(ctx context.Context, r admin.Restore) (a restore
 }
 
 // restoreHere adds the records to a partition that this node leads.
-func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, error) {
+func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return 0, err

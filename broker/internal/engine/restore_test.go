@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -54,7 +54,7 @@ func TestRestoreRecords(t *testing.T) {
 	second := wire.Run{Base: 20, Time: 6000, Batches: Batch(t, 0, Values("orders.old", 2, "c%d")...)}
 	runs := second.AppendTo(first.AppendTo(nil))
 	for range 2 { // the second time changes nothing
-		end, err := Operator(other).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 25, Start: 10})
+		end, err := Operator(other).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: runs, End: 25, Start: 10})
 		if err != nil || end != 25 {
 			t.Fatal(end, err)
 		}
@@ -62,7 +62,7 @@ func TestRestoreRecords(t *testing.T) {
 	if _, err := Operator(other).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Operator(other).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
+	if _, err := Operator(other).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
 		t.Fatal("a stream that is complete took records of a backup")
 	}
 	publisher = Connect(t, leader)
@@ -193,7 +193,7 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 	if err != nil || again.ID != st.ID {
 		t.Fatal("the stream did not get its number back", err)
 	}
-	if _, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: backup}); err != nil {
+	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: backup}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Operator(n).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
@@ -267,7 +267,7 @@ func TestRestoreOfExpiringRecordsWithTiering(t *testing.T) {
 		t.Fatal(err)
 	}
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, Tiering: &cluster.Tiering{Bytes: 1}})
-	end, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)})
+	end, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)})
 	if err != nil || end != 1 || !ReplicaOn(t, n, st).Erasures.Expire.Load() {
 		t.Errorf("the partition ends at %d: %v; want one record that expires", end, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -31,7 +31,7 @@ func TestSealedStreamTakesNothing(t *testing.T) {
 		t.Error("a dead letter was stored")
 	}
 	run := wire.Run{Time: 1, Batches: batch}
-	if _, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); !errors.Is(err, cluster.ErrSealed) {
+	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); !errors.Is(err, cluster.ErrSealed) {
 		t.Errorf("restore: %v", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/latest"
@@ -28,7 +28,7 @@ const (
 // partition or with another subject, gets a tombstone.
 //
 // The tombstones follow values that are replaced already. After an error, the next call continues the work.
-func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *admin.Erase, below uint64) error {
+func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error {
 	if p.Latest == nil {
 		return nil
 	}
@@ -86,7 +86,7 @@ func uncovered(states []keyState) []keyState {
 }
 
 // endangeredKeys returns the digests of the keys that may have a value which the erasure uncovers. It reads no records.
-func endangeredKeys(p *replica.Partition, e *admin.Erase, below uint64) (keys [][]byte, err error) {
+func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]byte, err error) {
 	st := p.Stream()
 	spared := func(filter string) bool { return e.Subject != "" && !wire.Covers(e.Subject, filter) }
 	splitsHistory := st.KeepLatest > 1 && slices.ContainsFunc(st.AllSubjects(), spared)

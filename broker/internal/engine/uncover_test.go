@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -35,7 +35,7 @@ func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 		leaders = append(leaders, n)
 	}
 	purged := func() bool {
-		_, err := nodetest.Operator(leaders[1]).Erase(t.Context(), admin.Erase{Stream: st.ID, Partition: new(uint32(1))})
+		_, err := nodetest.Operator(leaders[1]).Erase(t.Context(), api.Erase{Stream: st.ID, Partition: new(uint32(1))})
 		return err == nil
 	}
 	if nodetest.StopNode(t, leaders[0]); purged() {
@@ -57,13 +57,13 @@ func TestPurgeIsNotLeftToAnOlderLeader(t *testing.T) {
 		Notes: cluster.Notes{replica.ScatteredNote: "yes"}})
 	time.Sleep(5 * time.Second)
 	old := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })
-	peer.Handle(nodes[old].Peers, peer.AskErase, func(_ context.Context, r struct{ Begin admin.Erase }) (map[string]any, error) {
+	peer.Handle(nodes[old].Peers, peer.AskErase, func(_ context.Context, r struct{ Begin api.Erase }) (map[string]any, error) {
 		if !r.Begin.Check {
 			t.Error("the older leader purges")
 		}
 		return map[string]any{"led": []int{1}}, nil
 	})
-	for _, e := range []admin.Erase{{Stream: st.ID, Partition: new(uint32(1))}, {Stream: st.ID, Subject: "users.a"}} {
+	for _, e := range []api.Erase{{Stream: st.ID, Partition: new(uint32(1))}, {Stream: st.ID, Subject: "users.a"}} {
 		_, err := nodetest.Operator(nodes[(old+1)%3]).Erase(t.Context(), e)
 		if refusal, is := errors.AsType[*wire.Error](err); !is || refusal.Code != wire.CodeUnsupported {
 			t.Errorf("%+v: %v", e, err)

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
@@ -127,7 +127,7 @@ type Config struct {
 	Authorizer auth.Authorizer
 	// Settings shows and reloads the node's configuration for the admin API. Default: none, for a node that was not started from a
 	// configuration.
-	Settings admin.Settings
+	Settings api.Settings
 
 	// Clock tells the time that is stored with records. Default time.Now.
 	Clock func() time.Time

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -62,7 +62,7 @@ func TestClusterRetainsByNewCatalog(t *testing.T) {
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1000}})
 	leader := nodes[2]
 	p := ReplicaOn(t, leader, st)
-	if _, err := (nodes[0].Placer).Transfer(t.Context(), admin.TransferRequest{Stream: st, To: leader.Identity.Node}); err != nil {
+	if _, err := (nodes[0].Placer).Transfer(t.Context(), api.TransferRequest{Stream: st, To: leader.Identity.Node}); err != nil {
 		t.Fatal(err)
 	}
 	<-p.Raft.Leading()

@@ -3,7 +3,7 @@ package manage
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
@@ -22,7 +22,7 @@ type adminConsumers struct {
 type consumersPart = consume.Consumers
 
 // ChangeConsumer also protects the Kafka groups of other teams, and keeps a group from expiring after a seek.
-func (a adminConsumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	caller := a.engine.As(*calls.Caller(ctx))
 	for _, id := range change.Streams {
 		if st := a.Catalog.State().Streams[id]; st != nil {
@@ -45,7 +45,7 @@ func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stre
 	return a.manager.engine.As(*calls.Caller(ctx)).DeclareConsumer(ctx, streams, q, intent)
 }
 
-func (a *adminNode) KafkaStreams(ctx context.Context) (map[string][]uint64, []admin.SilentPartition) {
+func (a *adminNode) KafkaStreams(ctx context.Context) (map[string][]uint64, []api.SilentPartition) {
 	found, silent := a.manager.consumers.Groups(ctx, "")
 	streams := make(map[string][]uint64)
 	for i := range found {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -101,17 +102,17 @@ func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, opti
 }
 
 // Restore adds records from a backup to a partition.
-func (a *adminNode) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
+func (a *adminNode) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	return a.caller(ctx).Restore(ctx, r)
 }
 
 // Erase implements admin.Erasures.
-func (a *adminNode) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+func (a *adminNode) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	return a.caller(ctx).Erase(ctx, e)
 }
 
 // Erasures implements admin.Erasures.
-func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]admin.Erasure, []uint32) {
+func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]api.Erasure, []uint32) {
 	return a.manager.engine.Erasures(ctx, st)
 }
 

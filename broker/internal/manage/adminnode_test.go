@@ -25,7 +25,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -435,8 +435,8 @@ func TestAdminPages(t *testing.T) {
 // settings is a configuration as the loader shows it.
 type settings struct{ err error }
 
-func (s *settings) Settings() []admin.Setting {
-	return []admin.Setting{{Key: "limits.connections", Value: "10", Default: "20", Origin: "flag", Doc: "how many", Reloadable: true},
+func (s *settings) Settings() []api.Setting {
+	return []api.Setting{{Key: "limits.connections", Value: "10", Default: "20", Origin: "flag", Doc: "how many", Reloadable: true},
 		{Key: "tls.key_password", Value: "hunter2", Default: "hunter1", Secret: true}}
 }
 

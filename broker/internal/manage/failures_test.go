@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -124,7 +124,7 @@ func TestErasureRemovesQuotedErrors(t *testing.T) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
 	failJobs(func() *WireClient { return ConnectConsumer(t, n).WireClient }, st, 1, "")
 	wantFinding(t, n, "consumer-dropping", "no address")
-	if _, err := n.Jobs.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); err != nil {
+	if _, err := n.Jobs.Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); err != nil {
 		t.Fatal(err)
 	}
 	Erased(t, st.ID, n)
@@ -266,7 +266,7 @@ func TestWaitingErasureIsFound(t *testing.T) {
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
 	Publish(t, LeaderOf(t, nodes, st), st, Message{Subject: "orders.new", Key: "alice"})
 	StopNode(t, nodes[2])
-	if begun, err := LeaderOf(t, nodes[:2], st).Jobs.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := LeaderOf(t, nodes[:2], st).Jobs.Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); len(begun) != 1 {
 		t.Fatal(err)
 	}
 	elapse(50 * time.Second)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
-	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -9,15 +9,16 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
@@ -25,7 +26,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -77,8 +77,8 @@ func (mg *Manager) StartHTTP() {
 	node := &adminNode{manager: mg, began: time.Now()}
 	mg.gate = calls.NewGate(node, mg.Log.Named("admin"), mg.Metrics)
 	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
-	mg.LogAPI = logapi.NewInside(logNode{node}, rs)
-	mg.Admin = admin.NewInside(node, mg.gate, admin.Config{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
+	mg.LogAPI = logapi.New(logNode{node}, rs)
+	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
 		Backups: &backupService{node: node}, Log: mg.LogAPI, Settings: mg.Config().Settings})
 	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -134,7 +134,7 @@ func TestClusterHandsOver(t *testing.T) {
 	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
 		t.Fatal(err)
 	}
-	moved, err := (nodes[1].Placer).Transfer(t.Context(), admin.TransferRequest{To: 1})
+	moved, err := (nodes[1].Placer).Transfer(t.Context(), api.TransferRequest{To: 1})
 	if err != nil {
 		t.Fatalf("%d moved: %v", moved, err)
 	}

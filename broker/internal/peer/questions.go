@@ -33,8 +33,8 @@ const (
 	AskSees         Question = 17 // a chunk; why the store of the node lacks its object, or ""
 	AskChunks       Question = 18 // a group; its chunks in the object store
 	AskDeletions    Question = 19 // a partition; its log start and its erasures, from the leader
-	AskRedrive      Question = 20 // admin.Redrive; what the node has published again
-	AskRestore      Question = 25 // admin.Restore; where the partition ends
+	AskRedrive      Question = 20 // api.Redrive; what the node has published again
+	AskRestore      Question = 25 // api.Restore; where the partition ends
 	AskStoreDropped Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
 	AskValues       Question = 29 // a partition and digests of keys; those that have a value in other partitions
 	AskPulse        Question = 30 // nothing; the node's figures for the console

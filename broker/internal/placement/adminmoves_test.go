@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/cluster"
@@ -135,7 +135,7 @@ func TestRebalanceAfterATransfer(t *testing.T) {
 		return state.Stream("s") != nil && placement.InPlace(state, nodes[1].Placer.Statuses(t.Context(), state))
 	}
 	Eventually(t, "node 1 leads all partitions", func() bool {
-		moved, err := nodes[1].Placer.Transfer(t.Context(), admin.TransferRequest{Stream: st, To: 1})
+		moved, err := nodes[1].Placer.Transfer(t.Context(), api.TransferRequest{Stream: st, To: 1})
 		return moved == 0 && err == nil && !inPlace()
 	})
 	if _, err := adminv1.NewClusterServiceClient(a.Conn).Rebalance(a.Ctx, &adminv1.RebalanceRequest{}); err != nil {
@@ -149,7 +149,7 @@ func TestTransferToNodeThatIsDown(t *testing.T) {
 	nodes := StartCluster(t, 3)
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
 	StopNode(t, nodes[2])
-	_, err := nodes[0].Placer.Transfer(t.Context(), admin.TransferRequest{Stream: st, To: nodes[2].Identity.Node})
+	_, err := nodes[0].Placer.Transfer(t.Context(), api.TransferRequest{Stream: st, To: nodes[2].Identity.Node})
 	if !errors.Is(err, cluster.ErrUnsafe) || !strings.Contains(err.Error(), "does not answer") {
 		t.Errorf("got %v", err)
 	}

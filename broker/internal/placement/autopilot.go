@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/storage"
@@ -51,7 +51,7 @@ func (pl *Placer) TooFull() []uint64 {
 }
 
 // Decision returns what the autopilot does at present. It returns nil unless this node leads the catalog, and has looked at the cluster since.
-func (pl *Placer) Decision() *admin.Decision {
+func (pl *Placer) Decision() *api.Decision {
 	if term := pl.leadingTerm(); term == 0 || pl.observed.Load().term != term {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (pl *Placer) pilot(ctx context.Context) error {
 	}
 	state := pl.Catalog.State()
 	steps := cluster.Decide(state, seen.Observations, time.Now())
-	pl.decision.Store(&admin.Decision{Mode: state.CurrentAutopilot().Mode, Steps: steps})
+	pl.decision.Store(&api.Decision{Mode: state.CurrentAutopilot().Mode, Steps: steps})
 	for _, step := range steps {
 		if step.Status != cluster.StatusDue {
 			continue

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -17,7 +17,7 @@ import (
 // mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a partition would be lost.
 // successor is the node that shall take its replicas, or 0. If the node is down, partitions with two replicas need the recoveries
 // that mayRemove returns, which lose nothing.
-func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first []*admin.RecoveryPlan, err error) {
+func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first []*api.RecoveryPlan, err error) {
 	state := pl.Catalog.State()
 	statuses := pl.Statuses(ctx, state)
 	up := running(statuses)

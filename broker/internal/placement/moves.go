@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
@@ -62,7 +62,7 @@ func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []cluste
 }
 
 // Moves implements admin.Mover.
-func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []admin.Move, left admin.Work) {
+func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []api.Move, left api.Work) {
 	state := pl.Catalog.State()
 	replicas := ReplicasOf(pl.Statuses(ctx, state))
 	left.Partitions = len(ahead)
@@ -90,14 +90,14 @@ func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) 
 			} else if m, waits := waitingMove(state, st, i, targets[p.Group]); waits && len(now) < cluster.MovesAtOnce {
 				now = append(now, m)
 			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
-				now = append(now, admin.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
+				now = append(now, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
 			}
 		}
 	}
 	if _, voters := pl.Catalog.Group().Quorum(); voters > 1 && pl.leavesLeader(state, pl.NodeOf(pl.Catalog.Group().Leader()), from) {
 		left.Leaderships++
 	}
-	slices.SortFunc(now, func(a, b admin.Move) int {
+	slices.SortFunc(now, func(a, b api.Move) int {
 		return cmp.Or(cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Stream.ID, b.Stream.ID), cmp.Compare(a.Partition, b.Partition))
 	})
 	return now, left
@@ -159,9 +159,9 @@ func MustLead(state *cluster.State, replicas map[uint64]GroupReplicas) map[uint6
 }
 
 // moving describes the move of a partition.
-func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) admin.Move {
+func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) api.Move {
 	p := &st.Partitions[number]
-	m := admin.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
+	m := api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
 	for _, node := range p.Target {
 		if on.copied(p, node) {
 			continue

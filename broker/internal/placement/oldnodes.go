@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -34,13 +34,13 @@ func pausedMembers(state *cluster.State, at *cluster.Partition, now []raft.Membe
 }
 
 // waitingMove describes a move that cannot begin because of an old node. It returns false for any other.
-func waitingMove(state *cluster.State, st *cluster.Stream, number int, target []uint64) (admin.Move, bool) {
+func waitingMove(state *cluster.State, st *cluster.Stream, number int, target []uint64) (api.Move, bool) {
 	p := &st.Partitions[number]
 	err := state.MoveWaits(cluster.Move{Group: p.Group, Target: target})
 	if err != nil {
-		return admin.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, target), To: onlyIn(target, p.Nodes), WaitsFor: err.Error()}, true
+		return api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, target), To: onlyIn(target, p.Nodes), WaitsFor: err.Error()}, true
 	}
-	return admin.Move{}, false
+	return api.Move{}, false
 }
 
 // onlyIn returns the nodes of a that b lacks.

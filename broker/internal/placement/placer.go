@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -30,10 +30,10 @@ type Placer struct {
 	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
 	catalogLead    replica.Leadership
 
-	observed atomic.Pointer[observed]       // never nil
-	decision atomic.Pointer[admin.Decision] // of the autopilot; see Decision
-	removing atomic.Int32                   // streams whose replicas are being removed here
-	removed  atomic.Pointer[time.Time]      // when that last ended
+	observed atomic.Pointer[observed]     // never nil
+	decision atomic.Pointer[api.Decision] // of the autopilot; see Decision
+	removing atomic.Int32                 // streams whose replicas are being removed here
+	removed  atomic.Pointer[time.Time]    // when that last ended
 }
 
 // New returns the Placer of a node. It starts nothing.

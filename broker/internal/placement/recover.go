@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -34,7 +34,7 @@ func (pl *Placer) RecoverAll(ctx context.Context) {
 }
 
 // PlanRecovery implements admin.Recoverer.
-func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*admin.RecoveryPlan, error) {
+func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error) {
 	if err := pl.Catalog.Confirm(ctx); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*admin.Recove
 }
 
 func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cluster.Partition,
-	statuses map[uint64]NodeStatus) (*admin.RecoveryPlan, error) {
+	statuses map[uint64]NodeStatus) (*api.RecoveryPlan, error) {
 	if err := state.AllRead(cluster.FormatKnownLosses); err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cl
 	if err != nil {
 		return nil, notRecoverable("node %d does not answer any more: %v", pl.NodeOf(best.Server), err)
 	}
-	plan := &admin.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged, Checking: !checked,
+	plan := &api.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged, Checking: !checked,
 		Recovery: cluster.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server}}
 	if best.Time > 0 {
 		plan.Last = time.UnixMilli(best.Time)
@@ -78,7 +78,7 @@ func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cl
 }
 
 func notRecoverable(format string, args ...any) error {
-	return &admin.RecoveryRefusedError{Reason: fmt.Sprintf(format, args...)}
+	return &api.RecoveryRefusedError{Reason: fmt.Sprintf(format, args...)}
 }
 
 // candidates asks the nodes of a partition about their replicas. absent are those that no node hears.
@@ -151,7 +151,7 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 }
 
 // Recover implements admin.Recoverer.
-func (pl *Placer) Recover(ctx context.Context, plan *admin.RecoveryPlan) (*cluster.Partition, error) {
+func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*cluster.Partition, error) {
 	if err := pl.Catalog.BeginRecovery(ctx, plan.Partition, plan.Recovery); err != nil {
 		return nil, err
 	}

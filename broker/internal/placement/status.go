@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -48,7 +48,7 @@ type NodeStatus struct {
 
 	CatalogUnheard []raft.ServerID `json:"catalog_unheard,omitempty"` // see raft.Group.Doubt
 
-	Decision *admin.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
+	Decision *api.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -15,7 +15,7 @@ import (
 )
 
 // Transfer implements admin.Cluster.
-func (pl *Placer) Transfer(ctx context.Context, r admin.TransferRequest) (moved int, err error) {
+func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error) {
 	state := pl.Catalog.State()
 	var to raft.ServerID
 	if r.To != 0 {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -255,7 +255,7 @@ func TestExpiredValueIsDeletion(t *testing.T) {
 	}
 
 	restored := CreateOn(t, n, cluster.StreamSpec{Name: "copy", KeepLatest: 3, Restoring: true})
-	request := admin.Restore{Stream: restored.ID, End: runs.Next}
+	request := api.Restore{Stream: restored.ID, End: runs.Next}
 	for _, run := range runs.Runs {
 		var renamed []byte
 		for rest := run.Batches; len(rest) > 0; {

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -146,7 +146,7 @@ func TestKeysAfterLoss(t *testing.T) {
 	if got, failed := kv.Get(ctx, "ada"); err != nil || failed != nil || string(got.Value) != "newest" {
 		t.Errorf("after a put: %+v, %v, %v", got, err, failed)
 	}
-	if _, err := Operator(n).Erase(ctx, admin.Erase{ID: "a", Stream: st.ID, Partition: new(uint32(0)), Before: &wire.Start{From: wire.FromOffset, Value: 3}}); err != nil {
+	if _, err := Operator(n).Erase(ctx, api.Erase{ID: "a", Stream: st.ID, Partition: new(uint32(0)), Before: &wire.Start{From: wire.FromOffset, Value: 3}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := kv.Create(ctx, "eve", nil); err != nil {

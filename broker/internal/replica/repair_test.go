@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -126,7 +126,7 @@ func TestClusterRepairsErased(t *testing.T) {
 			leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
 			var d Diary
 			d.Publish(Connect(t, leader), st, 25)
-			if _, err := (leader.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {
+			if _, err := (leader.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {
 				t.Fatal(err)
 			}
 			Erased(t, st.ID, nodes...)

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -190,7 +190,7 @@ func TestRestoredLosses(t *testing.T) {
 	run := wire.Run{Base: 5, Time: uint64(time.Now().UnixMilli()), Batches: b.Finish(0, false)}
 	lose := func(m *machine, start, end uint64) error {
 		return errorOf(m.node().Engine.As(auth.Identity{}).Restore(w.ctx,
-			admin.Restore{Stream: 1, Runs: run.AppendTo(nil), End: 1000, LostStart: start, LostEnd: end}))
+			api.Restore{Stream: 1, Runs: run.AppendTo(nil), End: 1000, LostStart: start, LostEnd: end}))
 	}
 	for i := range uint64(256) {
 		w.ok(lose(w.machines[i%3], 2*i, 2*i+1), "restore a loss")

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -119,7 +119,7 @@ func (w *world) backUpStream(c *client.Client) (restore func()) {
 		must(n.Catalog.PurgeStream(w.ctx, st.ID, cluster.WithForce()))
 		w.until("the id is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
 		must(n.Engine.As(auth.Identity{}).CreateStream(w.ctx, cluster.StreamSpec{Name: "a", ID: st.ID, Restoring: true, KeepLatest: st.KeepLatest}, false))
-		must(w.leader("a").node().Engine.As(auth.Identity{}).Restore(w.ctx, admin.Restore{Stream: st.ID, Runs: runs}))
+		must(w.leader("a").node().Engine.As(auth.Identity{}).Restore(w.ctx, api.Restore{Stream: st.ID, Runs: runs}))
 		must(n.Engine.As(auth.Identity{}).UpdateStream(w.ctx, "a", cluster.StreamUpdate{Restored: true}, false))
 		time.Sleep(time.Second)
 	}

@@ -5,7 +5,7 @@ package upkeep_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -26,7 +26,7 @@ func TestErasureDoesNotWaitForAbandonedNodes(t *testing.T) {
 		return n.Catalog.State().Streams[st.ID].Partitions[0].Recovery == nil && ReplicaOn(t, n, st).Raft.IsLeader()
 	})
 	Publish(t, n, st, Message{Subject: "users", Key: "alice", Value: Secret})
-	if begun, err := n.Jobs.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := n.Jobs.Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")}); len(begun) != 1 {
 		t.Fatal(err)
 	}
 	Erased(t, st.ID, n)

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -22,19 +22,19 @@ import (
 
 // eraseRequest asks a node about the partitions of a stream that it leads.
 type eraseRequest struct {
-	Stream uint64       `json:"stream"`
-	Begin  *admin.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
-	Sum    bool         `json:"sum,omitempty"`   // only tell Removals
+	Stream uint64     `json:"stream"`
+	Begin  *api.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
+	Sum    bool       `json:"sum,omitempty"`   // only tell Removals
 	// Prepare has a check also call DeleteUncovered.
 	Prepare bool `json:"prepare,omitempty"`
 }
 
 // eraseAnswer is what a node says about the partitions that it leads.
 type eraseAnswer struct {
-	Led      []uint32        `json:"led"`
-	Erasures []admin.Erasure `json:"erasures,omitempty"`
-	Removals uint64          `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
-	Refused  *wire.Error     `json:"refused,omitempty"`  // why the node did not do all; nil: it did
+	Led      []uint32      `json:"led"`
+	Erasures []api.Erasure `json:"erasures,omitempty"`
+	Removals uint64        `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
+	Refused  *wire.Error   `json:"refused,omitempty"`  // why the node did not do all; nil: it did
 	// DeletesUncovered is false in the answer of an older version, which lacks DeleteUncovered.
 	DeletesUncovered bool `json:"deletes_uncovered,omitempty"`
 }
@@ -59,7 +59,7 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		}
 	}
 	if r.Begin == nil {
-		found := make([][]admin.Erasure, len(parts))
+		found := make([][]api.Erasure, len(parts))
 		var asked sync.WaitGroup
 		for i, p := range parts {
 			a.Led = append(a.Led, p.Number)
@@ -90,8 +90,8 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 const unwatched = "unwatched-"
 
 // eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
-func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
-	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
+func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase, count time.Duration) (out api.Erasure, err error) {
+	out = api.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
 	} else if st != nil && st.Sealed {
@@ -156,7 +156,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Eras
 const countTime = 4 * time.Second
 
 // countErased counts the records that an erasure would remove.
-func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most time.Duration, out *admin.Erasure) error {
+func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most time.Duration, out *api.Erasure) error {
 	start, high, below := p.Start(), p.High(), out.Below
 	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, storage.Offset(below))})
 	reader := p.Survey(start, true)
@@ -188,7 +188,7 @@ func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most
 }
 
 // unfinished returns the erasures of a partition that this node leads, with the replicas that may still have the records.
-func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []admin.Erasure) {
+func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api.Erasure) {
 	all := p.Erasures.All()
 	if len(all) == 0 {
 		return nil
@@ -199,19 +199,19 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []adm
 		stuck = stuck || r == nil || r.Why != ""
 	}
 	for _, e := range all {
-		one := admin.Erasure{ID: e.ID, Partition: p.Number, Below: uint64(e.Below), Began: e.Began}
+		one := api.Erasure{ID: e.ID, Partition: p.Number, Below: uint64(e.Below), Began: e.Began}
 		for server, r := range replicas {
 			switch {
 			case r == nil:
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server)})
+				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server)})
 			case stuck && slices.Contains(r.Waiting, e.ID): // without a reason, clients would wait for ever
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server), Reachable: true,
+				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server), Reachable: true,
 					Reason: "it erases records with keys when all replicas have caught up"})
 			case !slices.Contains(r.Clean, e.ID):
-				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: jb.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
+				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
 			}
 		}
-		slices.SortFunc(one.Replicas, func(a, b admin.ErasingReplica) int { return int(a.Node) - int(b.Node) })
+		slices.SortFunc(one.Replicas, func(a, b api.ErasingReplica) int { return int(a.Node) - int(b.Node) })
 		out = append(out, one)
 	}
 	return out
@@ -233,7 +233,7 @@ func (jb *Jobs) everywhere(ctx context.Context, request eraseRequest) (all erase
 }
 
 // Erase does the work of engine.Caller.Erase.
-func (jb *Jobs) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	if e.ID == "" {
 		e.ID = unwatched + rand.Text()
 	}
@@ -254,10 +254,10 @@ func (jb *Jobs) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, erro
 }
 
 // sparesOlder reports whether an erasure can take a record of a key and leave an older one.
-func sparesOlder(e *admin.Erase) bool { return e.Partition != nil || e.Subject != "" }
+func sparesOlder(e *api.Erase) bool { return e.Partition != nil || e.Subject != "" }
 
 // checkLeaderVersions refuses an erasure with which a leader of an older version could uncover values of scattered keys.
-func (jb *Jobs) checkLeaderVersions(ctx context.Context, e admin.Erase) (err error) {
+func (jb *Jobs) checkLeaderVersions(ctx context.Context, e api.Erase) (err error) {
 	state := jb.Catalog.State()
 	if st := state.Streams[e.Stream]; st == nil || !replica.Scattered(st) || !sparesOlder(&e) {
 		return nil
@@ -276,7 +276,7 @@ func (jb *Jobs) checkLeaderVersions(ctx context.Context, e admin.Erase) (err err
 
 // prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this
 // fails: its result is right without it, and it may have to free a full disk.
-func (jb *Jobs) prepare(ctx context.Context, e admin.Erase) {
+func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 	if st := jb.Catalog.State().Streams[e.Stream]; st != nil && replica.Scattered(st) {
 		ctx, cancel := context.WithTimeout(ctx, countTime)
 		defer cancel()
@@ -299,7 +299,7 @@ func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
-func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
+func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
 	defer cancel()
 	all, _ := jb.everywhere(ctx, eraseRequest{Stream: st.ID})

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -45,7 +45,7 @@ func TestErasure(t *testing.T) {
 			away := (at + 1) % 3
 			StopNode(t, nodes[away])
 			d.Publish(Connect(t, nodes[at]), st, 25)
-			begun, why := (nodes[at].Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"})
+			begun, why := (nodes[at].Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"})
 			if len(begun) != 1 || begun[0].Below != 500 { // why says that a node is down
 				t.Fatalf("%+v, %v", begun, why)
 			}
@@ -87,7 +87,7 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 	beyond := wire.Start{From: wire.FromOffset, Value: 999}
 	for _, n := range nodes {
 		Eventually(t, "the refusal", func() bool { // there may be no leader yet
-			_, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Before: &beyond})
+			_, err := (n.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Before: &beyond})
 			return errors.Is(err, &wire.Error{Code: wire.CodeOffsetRange})
 		})
 	}
@@ -100,7 +100,7 @@ func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 	Announce(t, nodes, cluster.FormatErasures-1)
 	created := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
 	leader := LeaderOf(t, nodes, created)
-	e := admin.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
+	e := api.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
 	refused := "node 2.1"
 	if begun, err := (leader.Jobs).Erase(t.Context(), e); len(begun) > 0 || err == nil || !strings.Contains(err.Error(), refused) {
 		t.Errorf("%+v, %v", begun, err)
@@ -147,7 +147,7 @@ func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
 
 	erasures := others[0].Jobs
 	Eventually(t, "the erasure begins", func() bool {
-		begun, _ := erasures.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")})
+		begun, _ := erasures.Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")})
 		return len(begun) == 1
 	})
 	Eventually(t, "the erasure waits only for the node that is down", func() bool {
@@ -155,7 +155,7 @@ func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
 		if len(left)+len(unknown) == 0 {
 			t.Fatal("the erasure is done, and a node still has the records")
 		}
-		return len(left) == 1 && slices.Equal(left[0].Replicas, []admin.ErasingReplica{{Node: away.Identity.Node}})
+		return len(left) == 1 && slices.Equal(left[0].Replicas, []api.ErasingReplica{{Node: away.Identity.Node}})
 	})
 	back := StartNode(t, away.Disk.Data.Dir, InCluster(others[0]))
 	Erased(t, st.ID, append(others, back)...)
@@ -186,7 +186,7 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	}
 
 	n = StartNode(t, dir)
-	if begun, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: users.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := (n.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: users.ID, Key: []byte("alice")}); len(begun) != 1 {
 		t.Fatal(err)
 	}
 	Erased(t, users.ID, n)

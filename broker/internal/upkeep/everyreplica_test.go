@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -44,7 +44,7 @@ func (c *diaryCluster) publish() {
 
 func (c *diaryCluster) eraseAlice() {
 	c.t.Helper()
-	if begun, err := c.leader.Jobs.Erase(c.t.Context(), admin.Erase{ID: "e", Stream: c.st.ID, Key: []byte("alice")}); len(begun) != 1 {
+	if begun, err := c.leader.Jobs.Erase(c.t.Context(), api.Erase{ID: "e", Stream: c.st.ID, Key: []byte("alice")}); len(begun) != 1 {
 		c.t.Fatalf("%+v, %v", begun, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestErasureBySubjectFreesAFullFollowerOfACompactedStream(t *testing.T) {
 	FetchAll(t, full, st)
 	FillDisk(t, full)
 	Publish(t, leader, st, Message{Subject: "users", Key: "bob", Value: "missed"})
-	if begun, err := leader.Jobs.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users"}); len(begun) != 1 {
+	if begun, err := leader.Jobs.Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Subject: "users"}); len(begun) != 1 {
 		t.Fatalf("%+v, %v", begun, err)
 	}
 	Eventually(t, "the full follower erases", func() bool { return len(filesWith(t, full.Disk.Data.Dir, Secret)) == 0 })
@@ -133,7 +133,7 @@ func TestErasureEndsInAnEmptyPartition(t *testing.T) {
 	nodes := StartCluster(t, 3)
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users"})
 	keeper := LeaderOf(t, nodes, st).Jobs
-	for _, e := range []admin.Erase{{ID: "key", Stream: st.ID, Key: []byte("alice")}, {ID: "all", Stream: st.ID}} {
+	for _, e := range []api.Erase{{ID: "key", Stream: st.ID, Key: []byte("alice")}, {ID: "all", Stream: st.ID}} {
 		if begun, err := keeper.Erase(t.Context(), e); len(begun) != 1 {
 			t.Fatalf("%+v, %v", begun, err)
 		}

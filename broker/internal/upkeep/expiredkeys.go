@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -31,7 +31,7 @@ func (jb *Jobs) purgeExpired(ctx context.Context, st *cluster.Stream) error {
 				"distrusts its clock: correct the clock if it is wrong, and use another node or wait for streams.clock-settle"}
 	}
 	before := wire.Start{From: wire.FromTime, Value: uint64(max(now.Add(-st.Retention.MaxAge).UnixMilli(), 0))}
-	e := admin.Erase{ID: unwatched + rand.Text(), Stream: st.ID, Before: &before}
+	e := api.Erase{ID: unwatched + rand.Text(), Stream: st.ID, Before: &before}
 	if all, err := jb.everywhere(ctx, eraseRequest{Stream: st.ID, Begin: &e}); len(all.Led) < len(st.Partitions) {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
 			"the stream was not changed, because its expired values would return, and cannot be deleted now: %v; try again",

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -32,7 +32,7 @@ type Jobs struct {
 	Reconfigured chan struct{} // tells Run that its interval may have changed
 
 	// DeleteUncovered is engine.Engine.DeleteUncovered.
-	DeleteUncovered func(ctx context.Context, p *replica.Partition, e *admin.Erase, below uint64) error
+	DeleteUncovered func(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error
 
 	clocksDiffer atomic.Bool // see ClocksAgree
 }

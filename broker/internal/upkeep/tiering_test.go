@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -229,7 +229,7 @@ func TestTieringRefuses(t *testing.T) {
 	if _, err := c.Publish(t.Context(), client.Message{Subject: "orders.new", Value: []byte("x")}); err != nil {
 		t.Error(err)
 	}
-	if _, err := (n.Jobs).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "orders.new"}); err == nil || !strings.Contains(err.Error(), "object storage") {
+	if _, err := (n.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Subject: "orders.new"}); err == nil || !strings.Contains(err.Error(), "object storage") {
 		t.Errorf("an erasure: %v", err)
 	}
 	other := StartNode(t, t.TempDir())

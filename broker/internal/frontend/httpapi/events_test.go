@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -167,7 +167,7 @@ func TestResumeAfterRestore(t *testing.T) {
 	Eventually(t, "the id is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil && time.Now().UnixMilli() > then })
 	CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
 	u.open("orders", "Last-Event-ID", late).expect("failure", "is being restored")
-	check(Operator(n).Restore(ctx, admin.Restore{Stream: st.ID, Runs: backup}))
+	check(Operator(n).Restore(ctx, api.Restore{Stream: st.ID, Runs: backup}))
 	check(Operator(n).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
 	resume := func(id string) *source {
 		return u.open("orders", "Last-Event-ID", id).rewound(`"next_offset":2`)
@@ -288,7 +288,7 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 			defer c.Close()
 			got, err := c.FetchRuns(ctx, "orders", 0, 0)
 			check(got, err)
-			check(Operator(copied).Restore(ctx, admin.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)}))
+			check(Operator(copied).Restore(ctx, api.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)}))
 			tick()
 			check(Operator(copied).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
 

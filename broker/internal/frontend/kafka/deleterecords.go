@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -44,7 +44,7 @@ func (c *conn) purge(p *replica.Partition, below int64) error {
 		return cmp.Or(c.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...), refused(kerr.PolicyViolation,
 			"Topic %s is only compacted, so DeleteRecords would remove live keys. Set %s=compact,delete first.", st.Name, cleanupPolicy))
 	}
-	e := admin.Erase{Stream: st.ID, Partition: &p.Number}
+	e := api.Erase{Stream: st.ID, Partition: &p.Number}
 	switch {
 	case below < latest:
 		return refused(kerr.OffsetOutOfRange, "No record has the offset %d.", below)

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/latest"
@@ -72,11 +72,11 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	capped := loneNode(t, withOlderFormat)
 	refusing := nodetest.CreateOn(t, capped, cluster.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
 	for run := range chunk.Runs {
-		_, err = nodetest.Operator(capped).Restore(t.Context(), admin.Restore{Stream: refusing.ID, Runs: run.AppendTo(nil)})
+		_, err = nodetest.Operator(capped).Restore(t.Context(), api.Restore{Stream: refusing.ID, Runs: run.AppendTo(nil)})
 		if err == nil || !strings.Contains(err.Error(), "empty key") {
 			t.Errorf("with an older format: %v", err)
 		}
-		_, err = nodetest.Operator(to).Restore(t.Context(), admin.Restore{Stream: target.ID, Runs: run.AppendTo(nil)})
+		_, err = nodetest.Operator(to).Restore(t.Context(), api.Restore{Stream: target.ID, Runs: run.AppendTo(nil)})
 	}
 	if err != nil {
 		t.Fatal(err)

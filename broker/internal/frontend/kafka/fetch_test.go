@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -99,7 +99,7 @@ func TestGapsAndBounds(t *testing.T) {
 		ahead.Add(1)
 		c.stores("a", batchOf(kmsg.Record{Key: []byte(key), Value: fmt.Append(nil, i)}), int64(i))
 	}
-	if _, err := nodetest.Operator(n).Erase(t.Context(), admin.Erase{Stream: n.Catalog.State().Stream("a").ID, Key: []byte("gone")}); err != nil {
+	if _, err := nodetest.Operator(n).Erase(t.Context(), api.Erase{Stream: n.Catalog.State().Stream("a").ID, Key: []byte("gone")}); err != nil {
 		t.Fatal(err)
 	}
 	for from, want := range []string{"[0 3]", "[3]", "[3]", "[3]", "[]", "[]", "[]"} {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -145,7 +145,7 @@ func TestKeyOfBothProtocols(t *testing.T) {
 			t.Errorf("%v still has a value", p)
 		}
 	}
-	_, err = nodetest.Operator(b.n).Erase(ctx, admin.Erase{ID: "e", Stream: b.st.ID, Key: []byte("k")})
+	_, err = nodetest.Operator(b.n).Erase(ctx, api.Erase{ID: "e", Stream: b.st.ID, Key: []byte("k")})
 	b.must(err)
 	if all, err := kv.History(ctx, "k"); err != nil || len(all) > 0 {
 		t.Fatalf("History after the erasure: %+v, %v", all, err)
@@ -169,7 +169,7 @@ func TestKeyFromBeforeTheUpgrade(t *testing.T) {
 func TestRestoredKey(t *testing.T) {
 	b := newBucket(t, true)
 	run := wire.Run{Epoch: 1, Time: 1000, Batches: nodetest.Batch(t, 0, nodetest.Message{Subject: "users", Key: "k", Value: "copy"})}
-	_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", 2), Runs: run.AppendTo(nil)})
+	_, err := nodetest.Operator(b.n).Restore(t.Context(), api.Restore{Stream: b.st.ID, Partition: beside("k", 2), Runs: run.AppendTo(nil)})
 	b.must(err)
 	b.has("copy")
 }
@@ -300,7 +300,7 @@ func TestCopyKeepsTombstonesForValuesThatArriveLater(t *testing.T) {
 				batch.Reset(nil, wire.MaxBatch)
 				b.must(batch.Append("users", []byte(key), nil, headers, 1))
 				run := wire.Run{Base: end, Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()), Batches: batch.Finish(0, false)}
-				_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", 0), Runs: run.AppendTo(nil)})
+				_, err := nodetest.Operator(b.n).Restore(t.Context(), api.Restore{Stream: b.st.ID, Partition: beside("k", 0), Runs: run.AppendTo(nil)})
 				b.must(err)
 				end++
 			}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-func (b *bucket) erase(e admin.Erase) {
+func (b *bucket) erase(e api.Erase) {
 	b.t.Helper()
 	e.Stream = b.st.ID
 	_, err := nodetest.Operator(b.n).Erase(nodetest.Short(b.t), e)
@@ -40,9 +40,9 @@ func TestPurgeUncoversNoOlderValue(t *testing.T) {
 	expired := keyed("k", "brief")
 	expired.Headers = []kmsg.Header{{Key: wire.TTLHeader, Value: []byte("1")}}
 	for how, purge := range map[string]func(){
-		"a partition":          func() { b.erase(admin.Erase{Partition: &native}) },
-		"a key in a partition": func() { b.erase(admin.Erase{Partition: &native, Key: []byte("k")}) },
-		"a subject":            func() { b.erase(admin.Erase{Subject: "other"}) },
+		"a partition":          func() { b.erase(api.Erase{Partition: &native}) },
+		"a key in a partition": func() { b.erase(api.Erase{Partition: &native, Key: []byte("k")}) },
+		"a subject":            func() { b.erase(api.Erase{Subject: "other"}) },
 		"DeleteRecords": func() {
 			req := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "users",
 				Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: int32(native), Offset: -1}}}}}
@@ -70,7 +70,7 @@ func TestErasedSubjectUncoversNoHistory(t *testing.T) {
 	b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Subjects: []string{"users", "other"}, KeepLatest: 3})
 	nodetest.Publish(t, b.n, b.st, nodetest.Message{Subject: "users", Key: "k", Value: "old"},
 		nodetest.Message{Subject: "other", Key: "k", Value: "new"}, nodetest.Message{Subject: "users", Key: "z", Value: "last"})
-	b.erase(admin.Erase{Subject: "other"})
+	b.erase(api.Erase{Subject: "other"})
 	b.has("")
 }
 
@@ -80,7 +80,7 @@ func agedBucket(t *testing.T) *bucket {
 	restore := func(shift uint32, base uint64, age time.Duration, key string) {
 		run := wire.Run{Base: base, Epoch: 1, Time: uint64(time.Now().Add(-age).UnixMilli()),
 			Batches: nodetest.Batch(t, 0, nodetest.Message{Subject: "users", Key: key, Value: age.String()})}
-		_, err := nodetest.Operator(b.n).Restore(t.Context(), admin.Restore{Stream: b.st.ID, Partition: beside("k", shift), Runs: run.AppendTo(nil)})
+		_, err := nodetest.Operator(b.n).Restore(t.Context(), api.Restore{Stream: b.st.ID, Partition: beside("k", shift), Runs: run.AppendTo(nil)})
 		b.must(err)
 	}
 	update := func(u cluster.StreamUpdate) {

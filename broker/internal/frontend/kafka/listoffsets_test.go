@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/timeindex"
@@ -76,7 +76,7 @@ func TestSeekByTimestamp(t *testing.T) {
 	c, ttl := dialRaw(t, n), []kmsg.Header{{Key: wire.TTLHeader, Value: []byte("1")}}
 	c.stores("orders", batchOf(kmsg.Record{TimestampDelta64: 1e6, Headers: ttl}), 600)
 	nodetest.Eventually(t, "the record expires", func() bool { return len(c.fetch("orders", 600)) == 0 })
-	if _, err := nodetest.Operator(n).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("gone")}); err != nil {
+	if _, err := nodetest.Operator(n).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Key: []byte("gone")}); err != nil {
 		t.Fatal(err)
 	}
 	nodetest.DeleteBelow(t, n, st.ID, 125)
@@ -166,7 +166,7 @@ func TestSeekStopsAtCorruptRecords(t *testing.T) {
 func TestSeekStopsAtSkippedOffsets(t *testing.T) {
 	n := loneNode(t)
 	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true})
-	r := admin.Restore{Stream: st.ID, LostStart: 1, LostEnd: 2}
+	r := api.Restore{Stream: st.ID, LostStart: 1, LostEnd: 2}
 	for _, offset := range []uint64{0, 2} {
 		var b wire.Builder
 		b.Reset(nil, wire.MaxBatch)

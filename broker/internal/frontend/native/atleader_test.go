@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -67,7 +67,7 @@ func TestSubscribeAtLeader(t *testing.T) {
 			old := LeaderOf(t, nodes, st)
 			other := nodes[(slices.Index(nodes, old)+1)%3]
 			Eventually(t, "another node leads", func() bool {
-				_, err := old.Placer.Transfer(ctx, admin.TransferRequest{Stream: st, To: other.Identity.Node})
+				_, err := old.Placer.Transfer(ctx, api.TransferRequest{Stream: st, To: other.Identity.Node})
 				return err == nil && LeaderOf(t, nodes, st) == other
 			})
 			Eventually(t, "it reads at the leaders after a transfer", func() bool { return atLeaders() && LeaderOf(t, nodes, st) == other })

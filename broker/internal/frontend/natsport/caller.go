@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
@@ -50,7 +50,7 @@ func (a natsCaller) Erase(stream uint64, filter string, below uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(a.np.Ctx, env.RequestTimeout)
 	defer cancel()
-	begun, err := a.Caller.Erase(ctx, admin.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
+	begun, err := a.Caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})
 	switch {
 	case len(begun) > 0: // a node that does not answer is not the leader

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -157,7 +157,7 @@ func TestErasedRecordsAreHiddenAtOnce(t *testing.T) {
 	for range 5 { // the consumer reads the other records ahead
 		c.NextOfBilling()
 	}
-	for _, e := range []admin.Erase{{ID: "a", Stream: st.ID, Subject: "orders.alice"}, {ID: "b", Stream: users.ID, Key: []byte("alice")}} {
+	for _, e := range []api.Erase{{ID: "a", Stream: st.ID, Subject: "orders.alice"}, {ID: "b", Stream: users.ID, Key: []byte("alice")}} {
 		if begun, err := Operator(leader).Erase(t.Context(), e); len(begun) != 1 {
 			t.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -178,7 +178,7 @@ func TestNATSCountsCopiedGaps(t *testing.T) {
 	for name, c := range map[string]struct{ step, end uint64 }{"between": {step: far}, "after": {1, far}, "none": {step: 1}} {
 		st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
 		LeaderOf(t, []*node.Node{n}, st)
-		restore := admin.Restore{Stream: st.ID, Start: 7, End: c.end}
+		restore := api.Restore{Stream: st.ID, Start: 7, End: c.end}
 		for i := range uint64(count) {
 			run := wire.Run{Base: 7 + i*c.step, Time: 5000, Batches: Batch(t, 0, Values(name, 1, "%050000d")...)}
 			restore.Runs = run.AppendTo(restore.Runs)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -164,7 +164,7 @@ func TestNATSConsumerForOperator(t *testing.T) {
 	w.answer(w.take("reader", "1.4.2"), "+ACK")
 	operator.SeekTo("orders.reader", 1)
 	w.take("reader", "1.2.1")
-	if _, err := n.Consumers.ChangeConsumer(t.Context(), admin.ConsumerChange{Name: "orders.reader", Remove: true, Streams: []uint64{st.ID}}); err != nil {
+	if _, err := n.Consumers.ChangeConsumer(t.Context(), api.ConsumerChange{Name: "orders.reader", Remove: true, Streams: []uint64{st.ID}}); err != nil {
 		t.Fatal(err)
 	}
 	if info, names := w.info("reader"), w.names(); info.Error.Number != 10014 || names != "" {

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -94,7 +94,7 @@ func TestNATSPurgesWhileNodeIsDown(t *testing.T) {
 	Publish(t, leader, st, Values("jobs", 10, "%d")...)
 	p := ReplicaOn(t, leader, st)
 	purge := func(id, subject string, below uint64) error {
-		_, err := leader.Jobs.Erase(t.Context(), admin.Erase{ID: id, Stream: st.ID, Subject: subject, Before: &wire.Start{From: wire.FromOffset, Value: below}})
+		_, err := leader.Jobs.Erase(t.Context(), api.Erase{ID: id, Stream: st.ID, Subject: subject, Before: &wire.Start{From: wire.FromOffset, Value: below}})
 		return err
 	}
 	if err := purge("an operator waits for this one", "", 1); err != nil {

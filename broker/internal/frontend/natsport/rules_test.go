@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -117,7 +117,7 @@ func TestNATSDroppedMessagesStayDropped(t *testing.T) {
 		}, []string{"1", "2", "3"}},
 		"an erasure": {`"max_msgs":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
 			h.holds(2)
-			if _, err := Operator(n).Erase(t.Context(), admin.Erase{Stream: st.ID, Subject: "s.b"}); err != nil {
+			if _, err := Operator(n).Erase(t.Context(), api.Erase{Stream: st.ID, Subject: "s.b"}); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"2"}},
@@ -306,7 +306,7 @@ func TestSealedStreamKeepsRecords(t *testing.T) {
 	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Seal: true}, false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Operator(n).Erase(t.Context(), admin.Erase{Stream: st.ID}); n.CodeOf(err) != wire.CodeUnsupported {
+	if _, err := Operator(n).Erase(t.Context(), api.Erase{Stream: st.ID}); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a purge: %v", err)
 	}
 	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {

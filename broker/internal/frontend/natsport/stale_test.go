@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -77,7 +77,7 @@ func TestNATSConsumerDropsWhatItReadAhead(t *testing.T) {
 			c.NextOfBilling()
 			if !test.erase {
 				ahead.Add(int64(2 * time.Hour))
-			} else if _, err := Operator(n).Erase(t.Context(), admin.Erase{ID: "a", Stream: st.ID, Subject: "orders.1"}); err != nil {
+			} else if _, err := Operator(n).Erase(t.Context(), api.Erase{ID: "a", Stream: st.ID, Subject: "orders.1"}); err != nil {
 				t.Fatal(err)
 			} else {
 				Erased(t, st.ID, n)

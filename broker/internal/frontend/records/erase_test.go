@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -33,7 +33,7 @@ func TestErasureReachesOpenStreams(t *testing.T) {
 			open := ConsumeStream(t, follower, first)
 			rec := Next(t, open, 1)[0]
 
-			if begun, err := Operator(leader).Erase(t.Context(), admin.Erase{ID: "a", Stream: st.ID, Subject: "users.alice"}); len(begun) != 1 {
+			if begun, err := Operator(leader).Erase(t.Context(), api.Erase{ID: "a", Stream: st.ID, Subject: "users.alice"}); len(begun) != 1 {
 				t.Fatal(err)
 			}
 			erased := 0

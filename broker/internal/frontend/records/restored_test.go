@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -41,7 +41,7 @@ func TestResumeAfterRestore(t *testing.T) {
 		return n.Catalog.State().Purged[st.ID] == nil && time.Now().UnixMilli() > at[0].ValidTime.AsTime().UnixMilli()
 	})
 	CreateOn(t, n, cluster.StreamSpec{Name: "a", Restoring: true, ID: st.ID})
-	check(Operator(n).Restore(ctx, admin.Restore{Stream: st.ID, Runs: backup.Runs[0].AppendTo(nil)}))
+	check(Operator(n).Restore(ctx, api.Restore{Stream: st.ID, Runs: backup.Runs[0].AppendTo(nil)}))
 	check(Operator(n).UpdateStream(ctx, "a", cluster.StreamUpdate{Restored: true}, false))
 	ProduceTo(t, c, "a", "1")
 	ProduceTo(t, c, "a", "2")

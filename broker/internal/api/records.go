@@ -1,0 +1,49 @@
+package api
+
+import (
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Erase says which records go: those that fit all fields.
+type Erase struct {
+	ID        string
+	Stream    uint64
+	Partition *uint32     // nil: all
+	Subject   string      // a filter; empty: any
+	Key       []byte      // empty: any
+	Before    *wire.Start // nil: all that are stored
+	Check     bool        // begin nothing
+	Count     bool        // with Check: count the records
+}
+
+// Erasure is the removal of records from one partition.
+type Erasure struct {
+	ID        string
+	Partition uint32
+	Below     uint64
+
+	Records, Bytes uint64 // after Erase.Count
+	Complete       bool   // all records were counted
+
+	Replicas []ErasingReplica // that may still have the records
+	Began    int64            // Unix ms; 0: not known
+}
+
+// ErasingReplica is a replica that may still have records that are to be erased.
+type ErasingReplica struct {
+	Node      uint64
+	Reachable bool
+	Left      uint64 // bytes that it has to look at
+	Reason    string // why it does not go on
+}
+
+// Restore adds records from a backup to a partition; see RestoreRecordsRequest in proto/admin/v1.
+type Restore struct {
+	Stream    uint64 `json:"stream"`
+	Partition uint32 `json:"partition"`
+	Runs      []byte `json:"runs"`
+	End       uint64 `json:"end,omitempty"`
+	Start     uint64 `json:"start,omitempty"`
+	LostStart uint64 `json:"lost_start,omitempty"`
+	LostEnd   uint64 `json:"lost_end,omitempty"`
+}

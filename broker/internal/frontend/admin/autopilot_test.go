@@ -1,0 +1,37 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/prototext"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A caller learns of all actions, but not the names of streams that it may not see.
+func TestAutopilotHidesStreams(t *testing.T) {
+	action := cluster.Action{Time: 1, Kind: cluster.KindNodeDown, Node: 2, Shifts: []cluster.Shift{{Group: 7}, {Group: 8}, {Group: 9}}}
+	state := &cluster.State{
+		Nodes: map[uint64]*cluster.Node{1: {}, 2: {}},
+		Streams: map[uint64]*cluster.Stream{
+			1: {Name: "secret", Partitions: []cluster.Partition{{Group: 7}}},
+			2: {Name: "orders", Partitions: []cluster.Partition{{Group: 6}, {Group: 8}}},
+		},
+		Autopilot: &cluster.Autopilot{Mode: cluster.ModeOn, Actions: []cluster.Action{action}},
+	}
+	info := &ClusterInfo{Decision: &api.Decision{Mode: cluster.ModeOn, Steps: []cluster.Step{{Action: action, Status: cluster.StatusDue}}}}
+	got := autopilotOf(state, info, func(st *cluster.Stream) bool { return st.Name != "secret" })
+	if len(got.Steps) != 1 || got.Steps[0].Status != "doing" || len(got.Actions) != 1 || strings.Contains(prototext.Format(got), "secret") {
+		t.Fatalf("got %v", got)
+	}
+	if moves := got.Actions[0].Moves; len(moves) != 1 || moves[0].Stream != "orders" || moves[0].Partition != 1 {
+		t.Errorf("the moves are %v", moves)
+	}
+
+	info.Decision.Mode = cluster.ModeAdvise
+	if got := autopilotOf(state, info, func(*cluster.Stream) bool { return true }); got.UnknownReason == "" || len(got.Steps) > 0 {
+		t.Errorf("with a decision of the mode before: %v", got)
+	}
+}

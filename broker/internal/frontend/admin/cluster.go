@@ -1,0 +1,222 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Cluster answers questions about all nodes. Its methods are safe for concurrent use. Every node gives the same answers, as far as the
+// others reply before ctx ends.
+type Cluster interface {
+	// Cluster describes every node, also those that do not answer.
+	Cluster(ctx context.Context) (ClusterInfo, error)
+	// Transfer moves leaderships and returns how many it has moved. If a requested one has not moved, it returns an error as well.
+	Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error)
+	// Replicas describes the replicas of each partition of st, in the order of Partition.Nodes.
+	Replicas(ctx context.Context, st *cluster.Stream) [][]Replica
+	Mover
+}
+
+// ClusterInfo is the cluster as one node sees it.
+type ClusterInfo struct {
+	ID          string
+	Nodes       []Member
+	Rebalancing bool            // the cluster is spreading its replicas evenly
+	Leaderless  map[uint64]bool // not used: Survey has the leaders
+	Problems    []string        // those that no other field shows; one or two sentences each, with the remedy
+	Survey      diagnose.Survey // what the judge of health needs
+	Decision    *api.Decision   // of the autopilot; nil: not known
+}
+
+// The role of a replica in its group.
+const (
+	RoleLeader  = "leader"
+	RoleVoter   = "voter"
+	RoleLearner = "learner"
+)
+
+// Member is one node of a cluster.
+type Member struct {
+	ID, Incarnation     uint64
+	Address             string
+	Zone                string // empty: none
+	External            string // the address for outside clients; empty: none
+	Slow                bool   // the autopilot lets other nodes lead
+	Role                string // in the catalog
+	Drained, Removing   bool
+	Successor           uint64 // takes the replicas of a node that leaves; 0: any node
+	GivenUp             bool   // by a recovery; no new node has replaced it yet
+	Reachable           bool
+	Heard               time.Time // zero: never
+	Version             string    // empty: not known
+	NewestFormat        int       // that its build reads; 0: not known
+	Partitions, Leads   int
+	Votes               int    // not used: Survey has the replicas
+	Lag                 uint64 // records that its replicas lack, without those that are moving
+	DiskTotal, DiskFree uint64 // bytes; 0: not known
+}
+
+// Replica is one node's copy of a partition.
+type Replica struct {
+	Node      uint64
+	Role      string // empty: not known, and the fields below are zero
+	Reachable bool   // the leader hears from it
+	End       uint64 // the first offset that it lacks
+	Lag       uint64 // records that the leader has and it lacks
+}
+
+// GetCluster implements adminv1.ClusterServiceServer.
+func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (*adminv1.GetClusterResponse, error) {
+	var list lister
+	if r.WithFindings {
+		list = s.allConsumers
+	}
+	look, err := s.look(ctx, s.viewerOf(ctx), list)
+	if err != nil {
+		return nil, err
+	}
+	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
+	out.DataFormat = dataFormat(s.node.State().Rollback())
+	found := look.Why(diagnose.Target{}).Findings
+	if out.Problems, out.ProblemDetails = found.Problems(); r.WithFindings {
+		out.Findings = found.Serious().Proto()
+	}
+	return &adminv1.GetClusterResponse{Cluster: out}, nil
+}
+
+func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
+	out := &adminv1.DataFormat{Used: uint32(r.Used), Allowed: uint32(r.Allowed), MaxFormat: uint32(r.Max)}
+	for _, to := range r.To {
+		out.RollbackTo = append(out.RollbackTo, &adminv1.EarlierBuild{Name: to.Name, Format: uint32(to.Format)})
+	}
+	return out
+}
+
+func (n *Member) proto() *adminv1.Member {
+	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
+		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
+		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat), ExternalAddress: n.External}
+	if !n.Heard.IsZero() {
+		m.HeardTime = timestamppb.New(n.Heard)
+	}
+	if n.DiskTotal > 0 {
+		m.Disk = &adminv1.Disk{TotalBytes: n.DiskTotal, FreeBytes: n.DiskFree}
+	}
+	return m
+}
+
+// quorum is how many of the nodes that vote in the catalog are a majority.
+func quorum(nodes []Member) uint32 {
+	voters := uint32(0)
+	for i := range nodes {
+		if nodes[i].Role != RoleLearner {
+			voters++
+		}
+	}
+	return voters/2 + 1
+}
+
+// TransferLeadership implements adminv1.ClusterServiceServer.
+func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLeadershipRequest) (*adminv1.TransferLeadershipResponse, error) {
+	to, err := s.node.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	ask := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
+	state := s.node.State()
+	for field, id := range map[string]uint64{"from": r.From, "to": r.To} {
+		if id != 0 && len(state.Nodes) > 0 && state.Nodes[id] == nil {
+			return nil, badField(field, "there is no node %d", id)
+		}
+	}
+	switch {
+	case r.Stream != "":
+		if ask.Stream = state.Stream(r.Stream); ask.Stream == nil {
+			return nil, missing(state, r.Stream, 0)
+		}
+	case len(r.Partitions) > 0:
+		return nil, badField("stream", "is missing: partitions are numbered in a stream")
+	case r.From == 0:
+		return nil, badField("stream", "is missing: give it, or name in from the node that should lead nothing")
+	}
+	if r.From != 0 && r.From == r.To {
+		return nil, badField("to", "node %d is the one in from", r.To)
+	}
+	if ask.Stream != nil {
+		if err := movable(&ask); err != nil {
+			return nil, err
+		}
+	}
+	moved, err := to.Transfer(ctx, ask)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.TransferLeadershipResponse{Moved: uint32(moved)}, nil
+}
+
+// movable returns an error if a partition does not exist, or has no replica on the node that should lead it.
+func movable(r *api.TransferRequest) error {
+	for _, number := range r.Partitions {
+		if int(number) >= len(r.Stream.Partitions) {
+			return badField("partitions", "stream %s has no partition %d: it has %d, from 0 on", r.Stream.Name, number, len(r.Stream.Partitions))
+		}
+	}
+	for i, p := range r.Stream.Partitions {
+		if r.To != 0 && (len(r.Partitions) == 0 || slices.Contains(r.Partitions, uint32(i))) && !slices.Contains(p.Nodes, r.To) {
+			return badField("to", "node %d has no replica of partition %d of %s: nodes %v have one", r.To, i, r.Stream.Name, p.Nodes)
+		}
+	}
+	return nil
+}
+
+// addReplicas adds the replicas to the partitions of a stream.
+func (s *Server) addReplicas(ctx context.Context, st *cluster.Stream, to []*adminv1.Partition) {
+	from, err := s.node.Cluster()
+	if err != nil || len(to) == 0 {
+		return
+	}
+	for i, replicas := range from.Replicas(ctx, st) {
+		for _, r := range replicas {
+			to[i].Replicas = append(to[i].Replicas, &adminv1.Replica{Node: r.Node, Role: r.Role, Reachable: r.Reachable, EndOffset: r.End, Lag: r.Lag})
+		}
+	}
+}
+
+// GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
+func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
+	if s.services.Activity != nil {
+		out := s.services.Activity(ctx)
+		hideActivity(out, s.hides(ctx))
+		return out, nil
+	}
+	look, err := s.look(ctx, s.viewerOf(ctx), nil)
+	if err != nil {
+		return nil, err
+	}
+	return look.state.Activity, nil
+}
+
+func hideActivity(out *adminv1.GetActivityResponse, hidden func(stream string) bool) {
+	out.Streams = slices.DeleteFunc(out.Streams, func(st *adminv1.StreamActivity) bool { return hidden(st.Name) })
+	for _, n := range out.Nodes {
+		if hidden(n.FillingStream) {
+			n.FillingStream = ""
+		}
+		if hidden(n.LargestStream) {
+			n.LargestStream, n.LargestBytes = "", 0
+		}
+		if n.DiskForecast != nil && hidden(n.DiskForecast.Stream) {
+			n.DiskForecast.Stream = ""
+		}
+		n.SizeLimits = slices.DeleteFunc(n.SizeLimits, func(l *adminv1.SizeLimit) bool { return hidden(l.Stream) })
+		n.ConsumerForecasts = slices.DeleteFunc(n.ConsumerForecasts, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
+	}
+}

@@ -1,0 +1,171 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Erasures removes single records of streams from all replicas. Its methods are safe for concurrent use.
+type Erasures interface {
+	// Erase begins an erasure in each partition that it concerns. err can also say that some partitions have no leader. The result has the
+	// others.
+	Erase(ctx context.Context, e api.Erase) (begun []api.Erasure, err error)
+	// Erasures returns the erasures of a stream that are not finished. unknown is the partitions that have no leader at present.
+	Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32)
+}
+
+func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
+	slices.SortStableFunc(all, func(a, b api.Erasure) int { return cmp.Compare(a.Partition, b.Partition) })
+	for i := range all {
+		out = append(out, erasureToProto(&all[i]))
+	}
+	return out
+}
+
+// erasing returns the stream of a request about erasures.
+func (s *Server) erasing(name string) (Erasures, *cluster.Stream, error) {
+	all, err := s.node.Eraser()
+	if err != nil {
+		return nil, nil, err
+	}
+	if name == "" {
+		return nil, nil, badField("name", "is missing")
+	}
+	st := s.node.State().Stream(name)
+	if st == nil {
+		return nil, nil, missing(s.node.State(), name, 0)
+	}
+	return all, st, nil
+}
+
+// EraseRecords implements adminv1.StreamServiceServer. It begins nothing if it cannot begin everywhere.
+func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsRequest) (*adminv1.EraseRecordsResponse, error) {
+	all, st, err := s.erasing(r.Name)
+	if err != nil {
+		return nil, err
+	}
+	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
+	if e.Before, err = beforeOf(r); err == nil {
+		err = checkErase(&e, st)
+	}
+	if err != nil {
+		return nil, err
+	}
+	concerned := len(st.Partitions)
+	if e.Partition != nil {
+		concerned = 1
+	}
+	if !r.ValidateOnly { // a place that exists in one partition may be wrong in another one
+		if _, err := eraseAll(ctx, all, e, concerned); err != nil {
+			return nil, err
+		}
+		e.Check = false
+	}
+	begun, err := eraseAll(ctx, all, e, concerned)
+	if err != nil {
+		return nil, err
+	}
+	copies, err := s.services.Backups.ListCopies(ctx, &adminv1.ListCopiesRequest{Name: r.Name, Subject: r.Subject})
+	if err != nil { // the erasure has begun nevertheless
+		copies = &adminv1.ListCopiesResponse{Partial: true}
+	}
+	return &adminv1.EraseRecordsResponse{Erasures: erasuresToProto(begun), Elsewhere: copies}, nil
+}
+
+// eraseAll calls Erase for this number of partitions.
+func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
+	begun, err := all.Erase(ctx, e)
+	switch {
+	case len(begun) >= partitions: // a node that does not answer leads none of them
+		return begun, nil
+	case err == nil:
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has no leader right now"}
+	}
+	if e.Check {
+		return nil, fmt.Errorf("nothing was erased: %w", err)
+	}
+	return nil, fmt.Errorf("the erasure has begun in %d of %d partitions; repeat the call: %w", len(begun), partitions, err)
+}
+
+func beforeOf(r *adminv1.EraseRecordsRequest) (*wire.Start, error) {
+	switch to := r.Before.(type) {
+	case *adminv1.EraseRecordsRequest_Next:
+		if to.Next {
+			return &wire.Start{From: wire.FromNext}, nil
+		}
+	case *adminv1.EraseRecordsRequest_Offset:
+		return &wire.Start{From: wire.FromOffset, Value: to.Offset}, nil
+	case *adminv1.EraseRecordsRequest_Time:
+		if err := to.Time.CheckValid(); err != nil {
+			return nil, badField("time", "%v", err)
+		}
+		return &wire.Start{From: wire.FromTime, Value: uint64(max(0, to.Time.AsTime().UnixMilli()))}, nil
+	}
+	return nil, nil
+}
+
+// ListErasures implements adminv1.StreamServiceServer.
+func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresRequest) (*adminv1.ListErasuresResponse, error) {
+	all, st, err := s.erasing(r.Name)
+	if err != nil {
+		return nil, err
+	}
+	if r.RemovalsOnly {
+		out := new(adminv1.ListErasuresResponse)
+		out.Removals, err = s.node.Removals(ctx, st)
+		return out, err
+	}
+	found, unknown := all.Erasures(ctx, st)
+	return &adminv1.ListErasuresResponse{Erasures: erasuresToProto(found), UnknownPartitions: unknown}, nil
+}
+
+func erasureToProto(e *api.Erasure) *adminv1.Erasure {
+	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete}
+	if e.Began != 0 {
+		out.BeginTime = timestamppb.New(time.UnixMilli(e.Began))
+	}
+	for _, r := range e.Replicas {
+		out.Replicas = append(out.Replicas, &adminv1.ErasingReplica{Node: r.Node, Reachable: r.Reachable, BytesLeft: r.Left, Reason: r.Reason})
+	}
+	return out
+}
+
+// checkErase refuses what cannot be meant.
+func checkErase(e *api.Erase, st *cluster.Stream) error {
+	captures := strings.Join(st.Subjects, " and ")
+	switch {
+	case len(e.ID) > cluster.MaxRequestID:
+		return badField("request_id", "%d bytes, limit %d: a UUID has 36", len(e.ID), cluster.MaxRequestID)
+	case e.Subject == "" && len(e.Key) == 0 && e.Before == nil:
+		return badField("subject", "say which records go: give a subject, a key or before")
+	case len(e.Key) > wire.MaxBatch:
+		return badField("key", "%d bytes: no record has such a long key", len(e.Key))
+	case e.Partition != nil && int64(*e.Partition) >= int64(len(st.Partitions)):
+		return badField("partition", "stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), *e.Partition)
+	case e.Before != nil && e.Before.From == wire.FromOffset && e.Partition == nil && len(st.Partitions) > 1:
+		return badField("offset", "stream %q has %d partitions, and each has offsets of its own: give the partition too", st.Name, len(st.Partitions))
+	}
+	if e.Subject == "" {
+		return nil
+	}
+	if err := wire.ValidFilter(e.Subject); err != nil {
+		return badField("subject", "%v", err)
+	}
+	if !scope.Reaches([]string{e.Subject}, st) {
+		return badField("subject", "stream %q has no such subjects: it captures %s", st.Name, captures)
+	}
+	return nil
+}

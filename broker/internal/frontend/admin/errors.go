@@ -1,0 +1,174 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// domain is the domain of every ErrorInfo. Its reasons are the names of the codes in docs/protocol.md, and those below.
+const domain = "tidewire"
+
+const helpURL = "https://github.com/tidewire/tidewire/blob/main/docs/reference/errors.md#"
+
+// failure is an error that this package defines.
+type failure struct {
+	id      explain.ID
+	reason  string
+	code    codes.Code
+	field   string // of the request, if one is wrong
+	message string
+}
+
+func (f *failure) Error() string { return f.message }
+
+// badField refuses a request because of the value of a field.
+func badField(field, format string, args ...any) error {
+	return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, field, field + ": " + fmt.Sprintf(format, args...)}
+}
+
+// status turns an error into the one that the caller gets. No other function does that.
+func (s *Server) status(method string, request any, err error) error {
+	if err == nil {
+		return nil
+	}
+	var f *failure
+	if !errors.As(err, &f) {
+		if _, ok := status.FromError(err); ok && !isStream(err) {
+			return err // from gRPC's own services
+		}
+		f = ours(err)
+	}
+	var we *wire.Error
+	var more map[string]string
+	if f == nil {
+		told := s.gate.Explain(method, err)
+		switch told.Code {
+		case codes.DeadlineExceeded:
+			return status.Error(codes.DeadlineExceeded, "the call's deadline has passed; a change that it asked for may still be made: look before you repeat the call, or repeat it with its request_id")
+		case codes.Canceled:
+			return status.Error(codes.Canceled, "the call was cancelled; a change that it asked for may still be made")
+		}
+		we, more = told.Wire, told.Metadata
+		f = &failure{explain.Wire(uint16(we.Code)), we.Code.String(), told.Code, told.Field, we.Message}
+	}
+	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: map[string]string{"id": f.id.String()}}
+	maps.Copy(info.Metadata, more)
+	details := []protoadapt.MessageV1{info, help(f.id)}
+	if f.field != "" {
+		details = append(details, violation(f.field, f.message))
+	}
+	if we != nil {
+		if we.Value != 0 {
+			info.Metadata["limit"] = strconv.FormatUint(we.Value, 10)
+		}
+		if we.Retriable() {
+			details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(max(we.RetryAfter, 10*time.Millisecond))})
+		}
+	}
+	if f.field == "" && f.code == codes.InvalidArgument {
+		details = append(details, violation(fieldOf(request, err), f.message))
+	}
+	name := s.resource(request)
+	if f.code == codes.PermissionDenied || f.code == codes.Unauthenticated { // the caller may not know the name that belongs to a number
+		name = nameOf(request)
+	}
+	if name != "" {
+		info.Metadata["value"] = name
+		switch f.code {
+		case codes.NotFound, codes.AlreadyExists, codes.PermissionDenied, codes.Aborted, codes.FailedPrecondition:
+			details = append(details, &errdetails.ResourceInfo{ResourceType: "tidewire.admin.v1.Stream", ResourceName: name, Description: f.message})
+		}
+	}
+	if f.code == codes.FailedPrecondition {
+		details = append(details, &errdetails.PreconditionFailure{Violations: []*errdetails.PreconditionFailure_Violation{
+			{Type: f.reason, Subject: s.resource(request), Description: f.message}}})
+	}
+	return build(f.code, f.message, details...)
+}
+
+// fieldOf is the field of the request that an error from another package is about.
+func fieldOf(request any, err error) string {
+	switch request.(type) {
+	case *adminv1.RestoreRecordsRequest:
+		return "runs"
+	case *adminv1.RestoreConsumerRequest:
+		return "consumer"
+	case *adminv1.AddCopyRequest:
+		return "copy"
+	case *adminv1.ListCopiesRequest:
+		return "subject"
+	}
+	var name *wire.NameError
+	switch {
+	case !errors.As(err, &name):
+		return "stream"
+	case name.Kind == "stream name":
+		return "stream.name"
+	}
+	return "stream.subjects"
+}
+
+func isStream(err error) bool {
+	var st *cluster.StreamError
+	return errors.As(err, &st)
+}
+
+// ours returns the failure for an error that has no code in the wire protocol, or nil.
+func ours(err error) *failure {
+	switch {
+	case errors.Is(err, h2flow.ErrUndecodable):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "request", err.Error()}
+	case errors.Is(err, cluster.ErrChanged):
+		return &failure{explain.ETagMismatch, "ETAG_MISMATCH", codes.Aborted, "", err.Error()}
+	case errors.Is(err, cluster.ErrRequestReused):
+		return &failure{explain.RequestIDReused, "REQUEST_ID_REUSED", codes.InvalidArgument, "request_id", err.Error()}
+	case errors.Is(err, cluster.ErrUnknownNode), errors.Is(err, cluster.ErrNodeRemoved):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
+	case errors.Is(err, cluster.ErrUnsafe):
+		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
+	case errors.As(err, new(*api.RecoveryRefusedError)):
+		return &failure{explain.NotRecoverable, "NOT_RECOVERABLE", codes.FailedPrecondition, "", err.Error()}
+	case errors.Is(err, cluster.ErrLiving):
+		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}
+	}
+	return accessFailure(err)
+}
+
+func violation(field, message string) *errdetails.BadRequest {
+	return &errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: message}}}
+}
+
+func help(id explain.ID) *errdetails.Help {
+	return &errdetails.Help{Links: []*errdetails.Help_Link{{Description: "what it means and what to do", Url: helpURL + strings.ToLower(id.String())}}}
+}
+
+func build(code codes.Code, message string, details ...protoadapt.MessageV1) error {
+	st := status.New(code, strings.ToValidUTF8(message, "\uFFFD"))
+	with, err := st.WithDetails(details...)
+	if err != nil { // only for an OK status
+		return st.Err()
+	}
+	return with.Err()
+}
+
+// Lacks returns the error for a call that needs a part which the node does not have.
+func Lacks(reason, message string) error {
+	return &failure{explain.NoCluster, reason, codes.FailedPrecondition, "", message}
+}

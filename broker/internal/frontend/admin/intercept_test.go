@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+)
+
+// abandoned is a stream whose caller has gone.
+type abandoned struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (a abandoned) Context() context.Context { return a.ctx }
+func (a abandoned) RecvMsg(any) error        { return a.ctx.Err() }
+func (a abandoned) SendMsg(any) error        { return a.ctx.Err() }
+
+// A work queue counts a failed delivery only if the handler's context says that the worker has gone.
+func TestContextEndsBeforeTheStreamFails(t *testing.T) {
+	for name, use := range map[string]func(*watching, any) error{"receive": (*watching).RecvMsg, "send": (*watching).SendMsg} {
+		synctest.Test(t, func(t *testing.T) {
+			gone, leave := context.WithCancel(t.Context())
+			leave()
+			c := h2flow.Unmetered(memory.New(32 << 20).Transit.Open())
+			late, stop := context.WithTimeout(h2flow.WithCall(t.Context(), c), time.Millisecond)
+			defer stop()
+			w := &watching{abandoned{ctx: gone}, late}
+			if err := use(w, new(emptypb.Empty)); !errors.Is(err, context.Canceled) || w.Context().Err() == nil {
+				t.Errorf("%s: got %v, and the context says %v", name, err, w.Context().Err())
+			}
+		})
+	}
+}

@@ -1,0 +1,201 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Mover changes which nodes hold replicas and lead. With check, a method only checks the change.
+type Mover interface {
+	Drain(ctx context.Context, node uint64, on, check bool) error
+	Keep(ctx context.Context, node uint64, check bool) error
+	// Remove and Rebalance return the moves that follow from the change.
+	Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error)
+	Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error)
+	// Moves returns the partitions whose replicas are moving now, and those whose leader is drained and cannot pass the leadership on, ordered by
+	// stream and partition, and the work that is left. The work
+	// consists of the moves in ahead, and of the leaderships of node from. If from is 0, it is that of all drained and leaving nodes.
+	Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []api.Move, left api.Work)
+}
+
+// checkNode returns an error if the cluster does not have the node that a field of a request names.
+func (s *Server) checkNode(field string, id uint64) error {
+	nodes := s.node.State().Nodes
+	switch {
+	case id == 0:
+		return badField(field, "is missing: give the number of a node")
+	case len(nodes) > 0 && nodes[id] == nil:
+		return badField(field, "there is no node %d", id)
+	}
+	return nil
+}
+
+// DrainNode implements adminv1.ClusterServiceServer.
+func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*adminv1.DrainNodeResponse, error) {
+	to, err := s.node.Cluster()
+	if err == nil {
+		err = s.checkNode("node", r.Node)
+	}
+	if err == nil {
+		err = to.Drain(ctx, r.Node, true, r.ValidateOnly)
+	}
+	if err != nil {
+		return nil, err
+	}
+	_, work := to.Moves(ctx, nil, r.Node)
+	out := &adminv1.DrainNodeResponse{Work: workToProto(work)}
+	sees := s.sees(ctx)
+	onlyHere := func(p cluster.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
+	for _, st := range s.node.State().Living() {
+		if slices.ContainsFunc(st.Partitions, onlyHere) && sees(st) {
+			out.OnlyHere = append(out.OnlyHere, st.Name)
+		}
+	}
+	return out, nil
+}
+
+// UndrainNode implements adminv1.ClusterServiceServer.
+func (s *Server) UndrainNode(ctx context.Context, r *adminv1.UndrainNodeRequest) (*adminv1.UndrainNodeResponse, error) {
+	to, err := s.node.Cluster()
+	if err == nil {
+		err = s.checkNode("node", r.Node)
+	}
+	if err == nil {
+		err = to.Drain(ctx, r.Node, false, r.ValidateOnly)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.UndrainNodeResponse{}, nil
+}
+
+// RemoveNode implements adminv1.ClusterServiceServer.
+func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (*adminv1.RemoveNodeResponse, error) {
+	to, err := s.node.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	left := &adminv1.RemoveNodeResponse{Work: &adminv1.Work{}} // so that a repeated call succeeds
+	if state := s.node.State(); r.Node != 0 && state.Nodes[r.Node] == nil && r.Node <= state.LastNode {
+		return left, nil
+	}
+	err = s.checkNode("node", r.Node)
+	if err == nil && r.Successor != 0 {
+		err = s.checkNode("successor", r.Successor)
+	}
+	if err == nil && r.Successor == r.Node {
+		err = badField("successor", "node %d is the one that leaves", r.Node)
+	}
+	if err != nil {
+		return nil, err
+	}
+	before := s.node.State()
+	ahead, err := to.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
+	if errors.Is(err, cluster.ErrNodeRemoved) {
+		return left, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	_, work := to.Moves(ctx, leaving(s.node.State(), ahead, r.Node), r.Node)
+	out := &adminv1.RemoveNodeResponse{Work: workToProto(work)}
+	if calls.Caller(ctx).Method != "none" { // an open cluster has no certificates
+		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
+		out.RevokesCertificate = out.CertificateKeptReason == ""
+	}
+	return out, nil
+}
+
+// KeepNode implements adminv1.ClusterServiceServer.
+func (s *Server) KeepNode(ctx context.Context, r *adminv1.KeepNodeRequest) (*adminv1.KeepNodeResponse, error) {
+	to, err := s.node.Cluster()
+	if err == nil {
+		err = s.checkNode("node", r.Node)
+	}
+	if err == nil {
+		err = to.Keep(ctx, r.Node, r.ValidateOnly)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.KeepNodeResponse{}, nil
+}
+
+// Rebalance implements adminv1.ClusterServiceServer.
+func (s *Server) Rebalance(ctx context.Context, r *adminv1.RebalanceRequest) (*adminv1.RebalanceResponse, error) {
+	to, err := s.node.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	ahead, err := to.Rebalance(ctx, !r.Stop, r.ValidateOnly)
+	if err != nil {
+		return nil, err
+	}
+	_, work := to.Moves(ctx, ahead, 0)
+	return &adminv1.RebalanceResponse{Work: workToProto(work)}, nil
+}
+
+// ListMoves implements adminv1.ClusterServiceServer.
+func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*adminv1.ListMovesResponse, error) {
+	from, err := s.node.Cluster()
+	if err != nil {
+		return nil, err
+	}
+	state := s.node.State()
+	ahead := state.Ahead()
+	if r.From != 0 {
+		ahead = leaving(state, ahead, r.From)
+	}
+	if r.Stream != "" {
+		ahead = of(state.Stream(r.Stream), ahead)
+	}
+	moving, left := from.Moves(ctx, ahead, r.From)
+	if r.Stream != "" {
+		left.Leaderships = 0
+	}
+	sees := s.sees(ctx)
+	out := &adminv1.ListMovesResponse{Left: workToProto(left)}
+	for i := range moving {
+		m := &moving[i]
+		if r.Stream != "" && m.Stream.Name != r.Stream || r.From != 0 && !slices.Contains(m.From, r.From) || !sees(m.Stream) {
+			continue
+		}
+		out.Moves = append(out.Moves, &adminv1.Move{Stream: m.Stream.Name, Partition: uint32(m.Partition), From: m.From, To: m.To,
+			Bytes: m.Bytes, CopiedBytes: m.Copied, BytesPerSecond: m.Rate, WaitsFor: m.WaitsFor})
+	}
+	return out, nil
+}
+
+// leaving returns the moves that take a replica away from a node.
+func leaving(state *cluster.State, moves []cluster.Move, node uint64) []cluster.Move {
+	held := make(map[uint64]bool) // groups with a replica on the node
+	for _, st := range state.Streams {
+		for i := range st.Partitions {
+			if p := &st.Partitions[i]; slices.Contains(p.Nodes, node) {
+				held[p.Group] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(moves), func(m cluster.Move) bool { return !held[m.Group] || slices.Contains(m.Target, node) })
+}
+
+// of returns the moves of a stream. Without a stream there are none.
+func of(st *cluster.Stream, moves []cluster.Move) []cluster.Move {
+	groups := make(map[uint64]bool)
+	if st != nil {
+		for i := range st.Partitions {
+			groups[st.Partitions[i].Group] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(moves), func(m cluster.Move) bool { return !groups[m.Group] })
+}
+
+func workToProto(w api.Work) *adminv1.Work {
+	return &adminv1.Work{Partitions: uint32(w.Partitions), Replicas: uint32(w.Replicas), Bytes: w.Bytes, Leaderships: uint32(w.Leaderships)}
+}

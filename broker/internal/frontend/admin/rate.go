@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/tap"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
+	"github.com/tidewire/tidewire/internal/link"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// Refusing a call costs time. So a connection is closed, and its calls under way end, when callRefusals of its calls
+// were refused, in addition to an eighth of those that were admitted.
+const callRefusals = 8
+
+// admit lets a call begin. gRPC calls it on the goroutine that reads the connection. So a call that waits here costs no goroutine, and the
+// node reads nothing else from that client meanwhile.
+func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, err error) {
+	began, from, method := time.Now(), callerOf(ctx), info.FullMethodName
+	var name string
+	switch meant, at := info.Header.Get(logv1.ClusterHeader), from.adminElsewhere(); {
+	case from.closed(): // gRPC had read this call before the connection was closed
+		return nil, net.ErrClosed
+	case len(meant) > 0 && meant[0] != s.clusterID():
+		err = build(codes.Unavailable, "this address leads to another cluster than the one that the call is meant for")
+	case at != "" && !calls.AboutRecords(method):
+		err = build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at),
+			&errdetails.ErrorInfo{Reason: link.AdminElsewhere, Domain: domain, Metadata: map[string]string{"address": at}})
+	default:
+		name, err = s.gate.Turn(&calls.Call{Conn: from.conn, Method: method, Authorization: info.Header.Get("authorization")})
+	}
+	if err != nil {
+		if from.refused++; from.closed() {
+			_ = from.conn.Close()
+		}
+		return nil, s.finish(ctx, method, nil, began, err)
+	}
+	from.admitted++
+	c, err := from.meter.Begin(name, info.Header)
+	if err != nil {
+		return nil, s.finish(ctx, method, nil, began, err)
+	}
+	return h2flow.WithCall(ctx, c), nil
+}
+
+// caller is a connection. Its calls find it in their context. Only the goroutine that reads the connection changes it.
+type caller struct {
+	conn              *calls.Conn
+	meter             *h2flow.Meter // nil: the connection is not one of gRPC
+	refused, admitted int           // calls
+}
+
+func (*caller) AuthType() string { return "none" }
+
+// adminElsewhere returns the address of the admin API if the connection is one of the port for clients, and that port serves only LogService.
+func (c *caller) adminElsewhere() string {
+	if conn, ok := c.conn.Conn.(interface{ AdminElsewhere() string }); ok {
+		return conn.AdminElsewhere()
+	}
+	return ""
+}
+
+func (c *caller) closed() bool { return c.refused >= callRefusals+c.admitted/8 }
+
+// callerOf returns the caller from any context that gRPC gives.
+func callerOf(ctx context.Context) *caller {
+	p, _ := peer.FromContext(ctx)
+	return p.AuthInfo.(*caller)
+}
+
+// callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
+type callers struct{ gate *calls.Gate }
+
+func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	m := h2flow.NewMeter(conn, c.gate.Memory)
+	return m, &caller{conn: m.Conn, meter: m}, nil
+}
+
+func (callers) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.New("these credentials are for a server")
+}
+
+func (callers) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "none"}
+}
+func (c callers) Clone() credentials.TransportCredentials { return c }
+func (callers) OverrideServerName(string) error           { return nil }
+
+// connEnds ends every context of a connection when the connection ends. gRPC (1.85.0) does not end the context of a call that the tap
+// handle refuses, and the client may have given that call a deadline in a thousand years.
+type connEnds struct{ stats.Handler }
+
+type connEnd struct{}
+
+// TagConn implements stats.Handler.
+func (h connEnds) TagConn(ctx context.Context, info *stats.ConnTagInfo) context.Context {
+	ctx, end := context.WithCancel(h.Handler.TagConn(ctx, info))
+	return context.WithValue(ctx, connEnd{}, end)
+}
+
+// HandleConn implements stats.Handler.
+func (h connEnds) HandleConn(ctx context.Context, s stats.ConnStats) {
+	h.Handler.HandleConn(ctx, s)
+	if _, ends := s.(*stats.ConnEnd); ends {
+		ctx.Value(connEnd{}).(context.CancelFunc)()
+	}
+}

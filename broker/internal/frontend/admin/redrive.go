@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func union(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// mostRedriven is how many dead letters one call publishes.
+const mostRedriven = 1000
+
+// RedriveConsumer implements adminv1.ConsumerServiceServer. The caller must be allowed to read the dead letters, and to publish what the queue
+// reads.
+func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumerRequest) (*adminv1.RedriveConsumerResponse, error) {
+	if r.Subject != "" {
+		if err := wire.ValidFilter(r.Subject); err != nil {
+			return nil, badField("subject", "%v", err)
+		}
+	}
+	all, found, _, err := s.find(ctx, r.Consumer, "", toLook)
+	if err != nil {
+		return nil, err
+	}
+	var from []api.Redrive // programs may have used the same name in different streams, with different settings
+	for i := range found {
+		c := &found[i].Config
+		at := slices.IndexFunc(from, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
+		switch {
+		case c.DeadLetter == "":
+		case at < 0:
+			from = append(from, api.Redrive{Consumer: r.Consumer, Filters: c.Filters, DeadLetter: c.DeadLetter, Reason: r.Reason, Subject: r.Subject, Check: r.ValidateOnly})
+		default:
+			from[at].Filters = union(from[at].Filters, c.Filters)
+		}
+	}
+	if len(from) == 0 {
+		return nil, badField("consumer", "%s has no subject for dead letters", r.Consumer)
+	}
+	var out api.Redriven
+	for _, one := range from {
+		if err := s.node.Authorize(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
+			return nil, err
+		}
+		if err := s.node.Authorize(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
+			return nil, err
+		}
+		if one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published; one.Count == 0 {
+			break
+		}
+		did, err := all.Redrive(ctx, one)
+		out.Published += did.Published
+		for _, l := range did.Letters {
+			out.Add(l)
+		}
+		if err != nil && out.Published == 0 { // otherwise the next call says what is wrong
+			return nil, err
+		}
+	}
+	slices.SortFunc(out.Letters, func(a, b api.DeadLetters) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Subject, b.Subject))
+	})
+	answer := &adminv1.RedriveConsumerResponse{Published: uint32(out.Published)}
+	for _, l := range out.Letters {
+		answer.Letters = append(answer.Letters, &adminv1.DeadLetters{Reason: l.Reason, Subject: l.Subject, Count: l.Count})
+	}
+	return answer, nil
+}

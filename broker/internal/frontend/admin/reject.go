@@ -1,0 +1,67 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// RejectRecord implements adminv1.QueueServiceServer. Like a worker, the caller must be allowed to read what the queue reads, and to publish its dead
+// letters.
+func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordRequest) (*adminv1.RejectRecordResponse, error) {
+	if len(r.Reason) > wire.MaxReason {
+		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
+	}
+	all, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	if err != nil {
+		return nil, err
+	}
+	if r.Stream == "" || r.Partition == nil { // otherwise the other partitions do not matter
+		if err := s.allAnswer(ctx, found, silent); err != nil {
+			return nil, err
+		}
+	}
+	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
+		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
+	})
+	switch {
+	case len(found) == 0:
+		return nil, badField("stream", "the queue does not read this stream or partition, or the partition does not answer")
+	case found[0].Config.Kind != wire.KindQueue:
+		return nil, badField("consumer", "%s is no queue and has no dead letters: to skip a record, move the consumer", r.Consumer)
+	case len(found) > 1:
+		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
+	}
+	at := &found[0]
+	changed, err := changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Reject: &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")},
+		Check: r.ValidateOnly, Partition: &at.Partition}, found)
+	if err != nil {
+		return nil, err
+	}
+	record := changed[0].Rejected
+	if record == nil {
+		return nil, badField("offset", "the queue has no unacked record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
+	}
+	return &adminv1.RejectRecordResponse{Stream: at.Stream.Name, Partition: at.Partition, Subject: record.Subject, Deliveries: record.Deliveries,
+		DeadLetter: changed[0].Config.DeadLetter}, nil
+}
+
+// CheckQueue implements adminv1.QueueServiceServer.
+func (s *Server) CheckQueue(ctx context.Context, r *adminv1.CheckQueueRequest) (*adminv1.CheckQueueResponse, error) {
+	if err := wire.ValidFilter(r.Filter); err != nil {
+		return nil, badField("filter", "%v", err)
+	}
+	if err := wire.ValidSubject(r.DeadLetter); err != nil && r.DeadLetter != "" {
+		return nil, badField("dead_letter", "%v", err)
+	}
+	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), "", nil, &scope.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}); err != nil {
+		return nil, err
+	}
+	return new(adminv1.CheckQueueResponse), nil
+}

@@ -1,0 +1,205 @@
+package h2flow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// Call is the memory of one call over gRPC, from its first frame to its last one. Only memory limits how many calls a connection has: at a
+// limit of HTTP/2, clients would wait without a word.
+type Call struct {
+	state   *memory.Account
+	transit *memory.Account // requests from their first byte until the handler wants the next one, and answers until they are written
+	window  window
+
+	refused chan struct{} // closed when data have found no room
+	why     error         // set before that
+	frames  atomic.Int64  // that have arrived since the last whole request
+	request int64         // size of the last request; only the goroutine that receives uses it
+}
+
+// About how many bytes a call keeps.
+const (
+	frameBytes   = 64  // for each frame of an unfinished request, besides its data
+	elementBytes = 128 // for each message and each element of a list in a request, besides its encoding
+	prefixBytes  = 5   // before each message on the wire
+)
+
+const (
+	// freeCalls is how many calls a connection may always have. So an operator can reach a node whose memory is used up.
+	freeCalls = 2
+	// smallAnswer is up to how many bytes an answer is never refused. It may say that something was stored.
+	smallAnswer = 16 << 10
+)
+
+func sizeOfCall(header metadata.MD) int64 {
+	size := memory.CallBytes
+	for name, values := range header {
+		for _, v := range values {
+			size += len(name) + len(v)
+		}
+	}
+	return int64(size)
+}
+
+type callKey struct{}
+
+// WithCall returns a context for CallOf.
+func WithCall(ctx context.Context, c *Call) context.Context {
+	return context.WithValue(ctx, callKey{}, c)
+}
+
+// Unmetered returns a call that does not come over HTTP/2. The caller calls Sent for each answer, and closes transit.
+func Unmetered(transit *memory.Account) *Call { return &Call{transit: transit} }
+
+// Sent releases the memory of an answer of an unmetered call.
+func (c *Call) Sent(answer proto.Message) { c.transit.Add(-int64(prefixBytes + proto.Size(answer))) }
+
+// CallOf returns the call from its context; nil if it is one of the console.
+func CallOf(ctx context.Context) *Call {
+	c, _ := ctx.Value(callKey{}).(*Call)
+	return c
+}
+
+// arrives counts a frame with so many bytes of requests. If it returns false, the call gets no more requests. Only the goroutine that reads
+// the connection calls it.
+func (c *Call) arrives(bytes int) bool {
+	if c.why != nil {
+		return false
+	}
+	if c.why = c.transit.Take(int64(bytes + frameBytes)); c.why != nil {
+		close(c.refused)
+		return false
+	}
+	c.frames.Add(1)
+	return true
+}
+
+// ErrUndecodable refuses a request that is not a valid message.
+var ErrUndecodable = errors.New("request: cannot be read")
+
+var errLate = status.Errorf(codes.DeadlineExceeded, "the request is incomplete, and has stalled for %s", calls.Deadline)
+
+// leastArrival is how many bytes of a request must arrive in that time. Several calls may share a narrow link.
+const leastArrival = 8 << 10
+
+// Receive reads and decodes the next request. take is gRPC's function for that. At each tick of late, which
+// may be nil, the request must have made progress.
+func (c *Call) Receive(take func(any) error, request proto.Message, late <-chan time.Time) error {
+	c.transit.Add(-c.request)
+	c.request = 0
+	select {
+	case <-c.refused:
+		return c.why
+	default:
+	}
+	c.window.want()
+	var b Body
+	taken := make(chan error, 1)
+	go func() { taken <- take(&b) }() // ends with the call at the latest
+	if err := c.await(taken, late); err != nil {
+		return err
+	}
+	size := int64(len(b)) + elementBytes*elements(b, request.ProtoReflect().Descriptor())
+	if err := c.transit.TakeForRequest(size); err != nil {
+		return err
+	}
+	c.request = size
+	if err := proto.Unmarshal(b, request); err != nil { // for example, a name in it is not UTF-8
+		return fmt.Errorf("%w: %v", ErrUndecodable, err)
+	}
+	return nil
+}
+
+func (c *Call) await(taken <-chan error, late <-chan time.Time) error {
+	for before := int64(0); ; before = c.window.position() {
+		select {
+		case err := <-taken:
+			return err
+		case <-c.refused:
+			return c.why
+		case <-late:
+			if c.window.position()-before < leastArrival {
+				return errLate
+			}
+		}
+	}
+}
+
+// elements counts the messages and the elements of lists in an encoded message. Two bytes can encode one.
+func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
+	for len(b) > 0 {
+		number, kind, n := protowire.ConsumeField(b)
+		if n < 0 {
+			break
+		}
+		switch f := m.Fields().ByNumber(number); {
+		case f == nil:
+		case f.Message() != nil && kind == protowire.BytesType:
+			_, _, tag := protowire.ConsumeTag(b)
+			inner, _ := protowire.ConsumeBytes(b[tag:])
+			count += 1 + elements(inner, f.Message())
+		case f.IsList():
+			count++
+		}
+		b = b[n:]
+	}
+	return count
+}
+
+// Answers counts an answer before it is sent. It refuses only a large one of a call that has changed nothing.
+func (c *Call) Answers(answer any, changed bool) error {
+	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
+	if changed || size <= smallAnswer {
+		c.transit.Add(size)
+		return nil
+	}
+	return c.transit.Take(size)
+}
+
+// Streams counts an answer of a stream. One that is large or has records waits for room in the client's share: many
+// readers may get the same record at once, or stop receiving.
+func (c *Call) Streams(ctx context.Context, answer any) error {
+	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
+	if read, _ := answer.(*logv1.ConsumeStreamResponse); size <= smallAnswer && len(read.GetRecords()) == 0 {
+		c.transit.Add(size)
+		return nil
+	}
+	if c.transit.TakeShare(size) == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, calls.Deadline)
+	defer cancel()
+	return c.transit.AwaitShare(ctx, size)
+}
+
+// Sizes adds the accounting of messages to a stats.Handler.
+type Sizes struct{ stats.Handler }
+
+// HandleRPC implements stats.Handler. Only here does gRPC tell the size of a message after compression.
+func (h Sizes) HandleRPC(ctx context.Context, s stats.RPCStats) {
+	h.Handler.HandleRPC(ctx, s)
+	switch s := s.(type) {
+	case *stats.InPayload:
+		c := CallOf(ctx)
+		c.transit.Add(-int64(s.WireLength) - frameBytes*c.frames.Swap(0))
+		c.window.took(int64(s.WireLength))
+	case *stats.OutPayload:
+		CallOf(ctx).transit.Add(int64(s.CompressedLength - s.Length))
+	}
+}

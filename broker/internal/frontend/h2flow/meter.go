@@ -1,0 +1,182 @@
+package h2flow
+
+import (
+	"bufio"
+	"encoding/binary"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// Meter is a connection that counts what gRPC keeps for each of its calls. gRPC tells neither how much of a request has arrived, nor when
+// an answer has left. So the meter looks at the header of each frame of HTTP/2 (RFC 9113, 4.1), in both directions:
+//
+//	0        3      4       5        9
+//	+--------+------+-------+--------+--- ... ---+
+//	| Length | Type | Flags | Stream | Payload   |
+//	+--------+------+-------+--------+--- ... ---+
+//
+// One goroutine at a time reads, and one writes.
+type Meter struct {
+	*calls.Conn
+	state, transit *memory.Account
+
+	in      *bufio.Reader
+	inLeft  int    // bytes of the present frame that gRPC has not read
+	opening uint32 // the stream of the last HEADERS that gRPC has read
+
+	inData, inPadding int     // the frame ends with so many bytes of requests, and then padding
+	inWindow          *window // gets these requests
+
+	out output
+
+	greeted   atomic.Pointer[time.Time] // when the node sent its SETTINGS
+	roundTrip atomic.Int64              // the time until the client acknowledged them
+
+	mu       sync.Mutex        // guards the fields below
+	calls    map[uint32]*Call  // by stream
+	grants   map[uint32]uint32 // by stream: window updates that are not sent yet
+	granting bool              // a write will take them
+}
+
+const (
+	prefaceBytes = 24 // before the client's first frame
+	headerBytes  = 9
+
+	frameData         = 0x0
+	frameHeaders      = 0x1
+	frameReset        = 0x3
+	frameSettings     = 0x4
+	frameWindowUpdate = 0x8
+	frameContinuation = 0x9
+
+	flagEndStream  = 0x1
+	flagAck        = 0x1
+	flagEndHeaders = 0x4
+	flagPadded     = 0x8
+
+	// unusedStream belongs to no call, as those have odd numbers.
+	unusedStream = 2
+)
+
+// NewMeter wraps a connection from which nothing was read yet.
+func NewMeter(c net.Conn, m *memory.Memory) *Meter {
+	return &Meter{Conn: &calls.Conn{Conn: c, Door: roster.GRPC}, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
+		calls: make(map[uint32]*Call), grants: make(map[uint32]uint32)}
+}
+
+func parseHeader(h []byte) (length int, kind, flags byte, stream uint32) {
+	return int(binary.BigEndian.Uint32(h) >> 8), h[3], h[4], binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)
+}
+
+// Read returns bytes of one frame only. So opening is the stream of the call that gRPC begins.
+func (m *Meter) Read(b []byte) (int, error) {
+	if m.inLeft == 0 {
+		if err := m.nextFrame(); err != nil {
+			return 0, err
+		}
+	}
+	n, err := m.in.Read(b[:min(len(b), m.inLeft)])
+	end := m.inLeft - m.inPadding
+	if from, to := max(0, end-m.inData), min(n, end); from < to {
+		m.inWindow.read(b[from:to])
+	}
+	m.inLeft -= n
+	return n, err
+}
+
+func (m *Meter) nextFrame() error {
+	h, err := m.in.Peek(headerBytes)
+	if err != nil {
+		return err
+	}
+	length, kind, flags, stream := parseHeader(h)
+	m.inData, m.inPadding, m.inWindow = 0, 0, nil
+	switch kind {
+	case frameSettings:
+		if at := m.greeted.Load(); at != nil && flags&flagAck != 0 {
+			m.roundTrip.CompareAndSwap(0, int64(time.Since(*at)))
+		}
+	case frameHeaders:
+		m.opening = stream
+	case frameReset:
+		m.end(stream)
+	case frameData:
+		data := length
+		if flags&flagPadded != 0 && length > 0 {
+			if h, err = m.in.Peek(headerBytes + 1); err != nil {
+				return err
+			}
+			data = max(0, length-1-int(h[headerBytes]))
+		}
+		if c := m.call(stream); c != nil && !c.arrives(data) {
+			// gRPC drops data of an unknown stream. It has to see them, or the connection would lose its window.
+			binary.BigEndian.PutUint32(h[5:], unusedStream)
+		} else if c != nil {
+			if m.inData, m.inWindow = data, &c.window; data < length {
+				m.inPadding = length - data - 1
+				m.grant(stream, int64(length-data))
+			}
+		}
+	}
+	m.inLeft = headerBytes + length
+	return nil
+}
+
+// Close also gives back what the calls have.
+func (m *Meter) Close() error {
+	m.Ended()
+	m.state.Close()
+	m.transit.Close()
+	return m.Conn.Close()
+}
+
+// Begin counts the call whose HEADERS gRPC has just read, if there is room for it. The memory
+// of the connection counts for the client of its last call.
+func (m *Meter) Begin(client string, header metadata.MD) (*Call, error) {
+	bytes := sizeOfCall(header)
+	c := &Call{state: m.state.For(client).Part(), transit: m.transit.For(client).Part(), refused: make(chan struct{})}
+	c.window = window{meter: m, stream: m.opening, room: c.state, size: streamWindow, granted: streamWindow, grantedAt: time.Now()}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.calls) < freeCalls {
+		c.state.Add(bytes)
+	} else if err := c.state.Take(bytes); err != nil {
+		return nil, err
+	}
+	m.calls[m.opening] = c
+	m.tellIdleLocked()
+	return c, nil
+}
+
+// call returns the call of a stream, or nil.
+func (m *Meter) call(stream uint32) *Call {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.calls[stream]
+}
+
+func (m *Meter) end(stream uint32) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.calls[stream]; c != nil {
+		delete(m.calls, stream)
+		delete(m.grants, stream)
+		c.state.Close()
+		c.transit.Close()
+		m.tellIdleLocked()
+	}
+}
+
+func (m *Meter) tellIdleLocked() {
+	if c, ok := m.Conn.Conn.(interface{ SetIdle(bool) }); ok && len(m.calls) <= 1 {
+		c.SetIdle(len(m.calls) == 0)
+	}
+}

@@ -1,0 +1,96 @@
+package h2flow
+
+import (
+	"encoding/binary"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+// window is the HTTP/2 flow control of the requests of one call. gRPC has one window size for all calls, and cannot ask
+// for memory before it grants more. So gRPC gets a window that never limits, and the client gets this one. It starts at
+// streamWindow, and doubles while the round trip limits the call and the node has memory to spare.
+//
+// Positions count the bytes of the call's DATA frames, without padding.
+type window struct {
+	meter  *Meter
+	stream uint32
+	room   *memory.Account // has the bytes by which size has grown
+
+	mu        sync.Mutex
+	size      int64
+	gauge     link.Gauge
+	granted   int64 // the client may send up to here
+	grantedAt time.Time
+	arrived   int64
+	taken     int64 // the handler has the requests up to here
+	wanted    bool  // the handler waits for the next request
+
+	start, end int64 // of the last request whose prefix has arrived
+	prefix     [prefixBytes]byte
+}
+
+// reassureAfter is how long a request may arrive before the node sends something. On a narrow link, the client's
+// keepalive ping arrives only after the request.
+const reassureAfter = time.Second
+
+// read takes the next bytes of the requests.
+func (w *window) read(b []byte) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for len(b) > 0 {
+		n := int(min(int64(len(b)), w.end-w.arrived))
+		if n <= 0 {
+			n = copy(w.prefix[w.arrived-w.end:], b)
+		}
+		if b, w.arrived = b[n:], w.arrived+int64(n); w.arrived == w.end+prefixBytes {
+			w.start, w.end = w.end, w.arrived+int64(binary.BigEndian.Uint32(w.prefix[1:]))
+		}
+	}
+	w.renewLocked()
+	if w.wanted && time.Since(w.grantedAt) >= reassureAfter {
+		w.grantLocked(w.granted + 1)
+	}
+}
+
+// position returns how many bytes have arrived.
+func (w *window) position() int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.arrived
+}
+
+// want notes that the handler waits for a request.
+func (w *window) want() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.wanted = true
+	w.renewLocked()
+}
+
+// took notes that the handler has a request of so many bytes.
+func (w *window) took(bytes int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.taken, w.wanted = w.taken+bytes, false
+	if w.gauge.Limits(bytes, w.size, time.Duration(w.meter.roundTrip.Load())) && w.room.TakeSpare(w.size) {
+		w.size *= 2
+	}
+	w.renewLocked()
+}
+
+func (w *window) renewLocked() {
+	switch {
+	case w.wanted && w.start == w.taken && w.end > w.granted && w.end-w.start <= prefixBytes+MaxReceive:
+		w.grantLocked(w.end + w.size) // a request may be larger than the window
+	case w.taken+w.size-w.granted > w.size/4:
+		w.grantLocked(w.taken + w.size)
+	}
+}
+
+func (w *window) grantLocked(upTo int64) {
+	w.meter.grant(w.stream, upTo-w.granted)
+	w.granted, w.grantedAt = upTo, time.Now()
+}

@@ -1,0 +1,107 @@
+// Package logapi implements LogService (proto/log/v1) with package records, and the searches of the console.
+package logapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/cluster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// Node is all that the service needs of its node. Its methods are safe for concurrent use.
+type Node interface {
+	calls.Sealed
+	Replicas() Replicas
+	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	// Outside reports whether a connection with this local address is that of an outside client.
+	Outside(local net.Addr) bool
+}
+
+// Service implements logv1.LogServiceServer. New makes one, Close ends it.
+type Service struct {
+	// With this, a service that lacks a method does not compile.
+	logv1.UnsafeLogServiceServer
+	unary
+
+	node     Node
+	records  *records.Service
+	watch    watch
+	searches chan struct{} // holds one item for each search that runs
+}
+
+// unary has the methods that records.Service implements as they are.
+type unary interface {
+	Produce(context.Context, *logv1.ProduceRequest) (*logv1.ProduceResponse, error)
+	Consume(context.Context, *logv1.ConsumeRequest) (*logv1.ConsumeResponse, error)
+	GetValue(context.Context, *logv1.GetValueRequest) (*logv1.GetValueResponse, error)
+	PutValue(context.Context, *logv1.PutValueRequest) (*logv1.PutValueResponse, error)
+	DeleteValue(context.Context, *logv1.DeleteValueRequest) (*logv1.DeleteValueResponse, error)
+	Drain()
+	Close()
+}
+
+// New makes the service.
+func New(node Node, rs *records.Service) *Service {
+	return &Service{unary: rs, node: node, records: rs, watch: watch{node: node}, searches: make(chan struct{}, mostSearches)}
+}
+
+// ProduceStream implements logv1.LogServiceServer.
+func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) error {
+	return s.records.Publish(stream.Context(), stream)
+}
+
+// GetHistory implements logv1.LogServiceServer.
+func (s *Service) GetHistory(r *logv1.GetHistoryRequest, stream grpc.ServerStreamingServer[logv1.GetHistoryResponse]) error {
+	return s.records.GetHistory(stream.Context(), r, stream.Send)
+}
+
+// ConsumeStream implements logv1.LogServiceServer.
+func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse]) error {
+	ctx, requests := stream.Context(), make(chan records.Received)
+	go func() { // ends soon after the handler, which ends Recv
+		for r := (records.Received{}); r.Err == nil && ctx.Err() == nil; {
+			r.Request, r.Err = stream.Recv()
+			select {
+			case requests <- r:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case first := <-requests:
+		if errors.Is(first.Err, io.EOF) {
+			return calls.BadField("filter", "the first request has to say what to read")
+		} else if first.Err != nil {
+			return first.Err
+		}
+		return s.records.Follow(ctx, records.Reader{First: first.Request, Later: requests, Send: stream.Send,
+			Opened: func(changed string) error { return stream.SendHeader(headerOf(changed)) }})
+	}
+}
+
+// changedHeader says how a call has changed the consumer or queue that it joins.
+const changedHeader = "tidewire-consumer-changed"
+
+func headerOf(changed string) metadata.MD {
+	if changed == "" {
+		return nil
+	}
+	return metadata.Pairs(changedHeader, strings.Map(func(r rune) rune {
+		if r > '~' { // a header has only ASCII
+			return '?'
+		}
+		return r
+	}, changed))
+}

@@ -1,0 +1,141 @@
+package logapi
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/cluster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Replicas is what a node has of the streams.
+type Replicas struct {
+	Cluster    string
+	Node       uint64
+	Draining   bool
+	Nodes      []wire.NodeInfo // ordered by id
+	External   []wire.NodeInfo // Nodes for outside clients
+	State      *cluster.State  // never changes; a changed catalog has another one
+	Partitions []Replica
+}
+
+// Replica is one copy of a partition.
+type Replica struct {
+	Stream    uint64
+	Partition uint32
+	Epoch     uint64 // of the node's leadership; 0: another node leads
+}
+
+func (r *Replicas) equal(o *Replicas) bool {
+	return r.Draining == o.Draining && r.State.MapVersion == o.State.MapVersion && slices.Equal(r.Nodes, o.Nodes) &&
+		slices.Equal(r.External, o.External) && slices.Equal(r.Partitions, o.Partitions)
+}
+
+// watchInterval is how often the node looks for changes while somebody watches.
+const watchInterval = 100 * time.Millisecond
+
+// watch looks at the node for all callers of WatchNode together.
+type watch struct {
+	node Node
+
+	mu      sync.Mutex // guards the fields below
+	callers int
+	stop    context.CancelFunc // ends the goroutine that looks; nil while nobody watches
+	now     *Replicas
+	changed chan struct{} // closed when now is replaced
+}
+
+// join begins to watch. The caller of join calls leave when it ends.
+func (w *watch) join() (leave func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.callers++; w.callers == 1 {
+		ctx, stop := context.WithCancel(context.Background())
+		now := w.node.Replicas()
+		w.now, w.changed, w.stop = &now, make(chan struct{}), stop
+		go w.look(ctx)
+	}
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.callers--; w.callers == 0 {
+			w.stop()
+		}
+	}
+}
+
+func (w *watch) look(ctx context.Context) {
+	tick := time.NewTicker(watchInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		now := w.node.Replicas()
+		w.mu.Lock()
+		if ctx.Err() == nil && !now.equal(w.now) {
+			w.now = &now
+			close(w.changed)
+			w.changed = make(chan struct{})
+		}
+		w.mu.Unlock()
+	}
+}
+
+func (w *watch) current() (*Replicas, <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.now, w.changed
+}
+
+// WatchNode implements logv1.LogServiceServer.
+func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreamingServer[logv1.WatchNodeResponse]) error {
+	ctx := stream.Context()
+	defer s.watch.join()()
+	for {
+		now, changed := s.watch.current()
+		if err := stream.Send(responseOf(now, s.nodesFor(ctx, now), s.node.Sees(calls.Caller(ctx)))); err != nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// nodesFor returns the nodes with the addresses that the caller learns.
+func (s *Service) nodesFor(ctx context.Context, r *Replicas) []wire.NodeInfo {
+	if p, ok := peer.FromContext(ctx); ok && s.node.Outside(p.LocalAddr) {
+		return r.External
+	}
+	return r.Nodes
+}
+
+// responseOf leaves out the streams that the caller may not see.
+func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*cluster.Stream) bool) *logv1.WatchNodeResponse {
+	out := &logv1.WatchNodeResponse{ClusterId: l.Cluster, Node: l.Node, Draining: l.Draining}
+	for _, n := range nodes {
+		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})
+	}
+	replicas := make(map[uint64][]*logv1.Replica)
+	for _, p := range l.Partitions {
+		replicas[p.Stream] = append(replicas[p.Stream], &logv1.Replica{Partition: p.Partition, Epoch: p.Epoch})
+	}
+	for _, st := range l.State.Living() {
+		if sees(st) {
+			out.Streams = append(out.Streams, &logv1.StreamPlace{Id: st.ID, Name: st.Name, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: replicas[st.ID]})
+		}
+	}
+	return out
+}
