@@ -14,7 +14,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/mirror"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

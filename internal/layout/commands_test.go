@@ -9,7 +9,7 @@ import (
 )
 
 // commandLibraries are the packages in cmd/tidewire/internal that have no command.
-var commandLibraries = []string{"cli", "moves", "streamops"}
+var commandLibraries = []string{"applyplan", "cli", "inspect", "localcluster", "mirror", "moves", "streamops"}
 
 func TestCommandsImportNoCommands(t *testing.T) {
 	for _, p := range list(t, "./cmd/tidewire/internal/...") {

@@ -34,7 +34,7 @@ var rooms = map[string][]string{
 	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
-	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic"},
+	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic"},
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
 	"client/go/admin":       {"client/go", "proto/wire", "proto/admin/v1", "proto/log/v1", "internal/streamsettings"},
@@ -48,10 +48,7 @@ var rooms = map[string][]string{
 	"internal/prose":        {},
 	"internal/problem":      {},
 	"internal/units":        {},
-	"internal/localcluster": {"proto/admin/v1"},
 	"internal/keycopy":      {"proto/wire"},
-	"internal/mirror":       {"internal/keycopy", "client/go", "proto/admin/v1", "proto/wire", "internal/importnames", "internal/kafkarecord", "internal/streamsettings", "internal/kafkatopic"},
-	"internal/applyplan":    {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile", "internal/streamsettings", "internal/kafkatopic"}, // of broker, only the parsers in broker/config
 	"internal/saved":        {"consumers", "proto/wire", "internal/importnames"},
 	"internal/yamlfile":     {},
 	"internal/impact":       {"client/go", "proto/admin/v1", "proto/wire"},
@@ -59,8 +56,6 @@ var rooms = map[string][]string{
 	"internal/recordjson":   {"client/go", "proto/wire"},
 	"internal/kafkarecord":  {"proto/wire"},
 	"internal/kafkatopic":   {"proto/wire"},
-	"internal/outlook":      {"forecast", "proto/admin/v1"},
-	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"internal/units", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
 
 	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/internal/outlook"
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -9,11 +9,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

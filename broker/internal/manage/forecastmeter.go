@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/outlook"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

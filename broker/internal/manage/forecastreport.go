@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/outlook"
 )
 
 // streamHere is what this node has of a stream.

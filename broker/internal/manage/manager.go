@@ -22,12 +22,12 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/web"
-	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/applyplan"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

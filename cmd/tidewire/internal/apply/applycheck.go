@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
-	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/problem"

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/streamsettings"

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -20,8 +20,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/mirror"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )

@@ -17,8 +17,8 @@ import (
 
 	"github.com/tidewire/tidewire/bench"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )

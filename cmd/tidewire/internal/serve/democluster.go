@@ -12,8 +12,8 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
