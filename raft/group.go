@@ -20,6 +20,7 @@ import (
 // a leadership transfer that raft never ends, stops one instance and starts the next.
 type Group struct {
 	cfg    GroupConfig
+	peers  peerTransport
 	logs   *logStore
 	snaps  *snapshotStore
 	fsm    *fsm
@@ -88,6 +89,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	cfg = cfg.withDefaults()
 	g := &Group{
 		cfg:     cfg,
+		peers:   adapt(cfg.Peers),
 		began:   time.Now(),
 		logger:  cfg.Logger.WithLazy(zap.Uint64("group", cfg.ID)),
 		leading: make(chan struct{}),

@@ -155,12 +155,6 @@ func (c GroupConfig) withDefaults() GroupConfig {
 // once in each lease, in every group, only to find that it still has itself (1,000 idle streams: 9 % of a core).
 const singleTimeout = time.Hour
 
-// noPeers reports whether the node has no peers, so that none of its groups has more than one server.
-func (c *GroupConfig) noPeers() bool {
-	_, none := c.Peers.(NoPeers)
-	return none
-}
-
 // Validate returns an error for every invalid field.
 func (c GroupConfig) Validate() error {
 	var errs []error

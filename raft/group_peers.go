@@ -55,17 +55,24 @@ type ContextPeers interface {
 	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 }
 
-// directPeers are Peers that can send a small request from the caller's goroutine without blocking it. That saves a switch of goroutines on
-// the way of each record.
-type directPeers interface {
+// peerTransport is all that a group needs of the network. It is safe for concurrent use.
+type peerTransport interface {
+	// CallContext sends a request and waits for the answer until ctx ends; see raft.Peers.
+	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 	// lane returns the way for the appends of a group to a server, or nil if there is no connection.
 	lane(group uint64, to ServerID) appendLane
+	// tell sends req without blocking, and the other node does not answer. It returns false if it has not sent req.
+	// mode is not sendNow.
+	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool
+	// rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the
+	// group's other beats.
+	rest(group uint64, to ServerID, req *restRequest, late bool) restCall
 	// receiving reports whether a large message of a server has been arriving slowly of late.
 	receiving(from ServerID) bool
-	// tell sends req, and the other node does not answer. It returns false if it has not sent req. mode is not sendNow.
-	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool
-	// rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the group's other beats.
-	rest(group uint64, to ServerID, req *restRequest, late bool) restCall
+	// transient reports whether the error of a call ends by itself, when the connection or the other replica is back.
+	transient(err error) bool
+	// wireID returns the number by which other nodes know a group.
+	wireID(group uint64) uint64
 }
 
 // restCall is a restRequest that was sent.
@@ -101,30 +108,6 @@ type appendLane interface {
 	crowded() bool
 }
 
-// lane returns the appendLane to a server, or nil if there is no connection.
-func (g *Group) lane(to ServerID) appendLane {
-	if peers, ok := g.cfg.Peers.(directPeers); ok {
-		return peers.lane(g.cfg.ID, to)
-	}
-	return callLane{g, to}
-}
-
-// callLane is the appendLane of Peers that keep no order, so it waits for each answer.
-type callLane struct {
-	group *Group
-	to    ServerID
-}
-
-func (callLane) trySend(*hraft.AppendEntriesRequest) awaitAnswer { return nil }
-func (callLane) roundTrip() time.Duration                        { return 0 }
-func (callLane) crowded() bool                                   { return false }
-
-func (l callLane) send(ctx context.Context, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
-	var resp hraft.AppendEntriesResponse
-	err := l.group.call(ctx, l.to, req, &resp, nil)
-	return answerWith(&resp, nil), err
-}
-
 // connectionBroke reports whether a call has failed for lack of a connection, and not with an error of the other node.
 func connectionBroke(err error) bool {
 	_, local := errors.AsType[*PeerError](err)
@@ -133,11 +116,11 @@ func connectionBroke(err error) bool {
 
 // call sends a request to this group's replica on another server.
 func (g *Group) call(ctx context.Context, to ServerID, request, response any, body io.Reader) error {
-	if peers, ok := g.cfg.Peers.(ContextPeers); ok {
-		return peers.CallContext(ctx, g.cfg.ID, to, request, response, body)
-	}
-	return g.cfg.Peers.Call(g.cfg.ID, to, request, response, body)
+	return g.peers.CallContext(ctx, g.cfg.ID, to, request, response, body)
 }
+
+// WireID returns the number of the group together with its generation.
+func (g *Group) WireID() uint64 { return g.peers.wireID(g.cfg.ID) }
 
 // ConfirmRequest asks the leader to commit a barrier, and up to which index a replica must apply the log to have everything before it.
 type ConfirmRequest struct{}

@@ -91,7 +91,7 @@ func (t *transport) openPipeline(f *follower) {
 	if f.pipeline != nil || s.byServer[f.id] != f || f.matched == 0 {
 		return
 	}
-	if lane := t.group.lane(ServerID(f.id)); lane != nil {
+	if lane := t.group.peers.lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
 		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: position{storage.Term(f.term), storage.Index(f.matched)}}
 		p.ctx, p.cancel = context.WithCancel(s.ctx)
 		f.pipeline = p

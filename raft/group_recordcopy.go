@@ -32,11 +32,7 @@ type recordCopy struct {
 }
 
 func (g *Group) copyRecords(server ServerID, from, to storage.Offset) *recordCopy {
-	c := &recordCopy{group: g, server: server, at: from, end: to}
-	if _, ok := g.cfg.Peers.(directPeers); ok {
-		c.bytes = firstAppendBytes
-	}
-	return c
+	return &recordCopy{group: g, server: server, at: from, end: to, bytes: firstAppendBytes}
 }
 
 var errCopyPaused = errors.New("the copy has paused for so long that it may miss tombstones")
@@ -81,7 +77,7 @@ func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
 // resize chooses the size of the next answer.
 func (c *recordCopy) resize(took time.Duration, err error) {
 	var roundTrip time.Duration
-	if lane := c.group.lane(c.server); lane != nil {
+	if lane := c.group.peers.lane(c.group.cfg.ID, c.server); lane != nil {
 		roundTrip = lane.roundTrip()
 	}
 	switch {

@@ -195,9 +195,8 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 		}
 		return eachEntry(entries, im.Add)
 	}
-	_, reconnects := g.cfg.Peers.(directPeers)
 	err := g.copyRecords(leader, im.From(), end).each(ctx, add, func(err error) bool {
-		if !reconnects || !connectionBroke(err) {
+		if !connectionBroke(err) || !g.peers.transient(err) {
 			refusals++
 		}
 		return refusals < fetchAttempts && g.Term() <= term

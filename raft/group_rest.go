@@ -70,8 +70,7 @@ func (t *transport) answerAtRest(ctx context.Context, f *follower, req *hraft.Ap
 // restOf returns the rest of f, or nil if f must get req.
 func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest) *leaderRest {
 	g := t.group
-	peers, ok := g.cfg.Peers.(directPeers)
-	if !ok || g.cfg.LeaderLease < restLease {
+	if g.cfg.LeaderLease < restLease {
 		return nil
 	}
 	last := uint64(g.cfg.Log.Bounds().Last)
@@ -84,9 +83,9 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 		return nil
 	case f.rest == nil && isHeartbeat(req):
 		ask := &restRequest{RPCHeader: req.RPCHeader, term: req.Term, last: last}
-		if call := peers.rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
+		if call := g.peers.rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
-			wake := func() { peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat(), sendWithoutBlocking) }
+			wake := func() { g.peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat(), sendWithoutBlocking) }
 			f.rest = &leaderRest{restCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
 		}
 	}

@@ -171,7 +171,7 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 	go func() {
 		defer cancel()
 		for sleep(ctx, surveyTime) {
-			if peers, ok := s.group.cfg.Peers.(directPeers); !ok || !peers.receiving(server) {
+			if !s.group.peers.receiving(server) {
 				return
 			}
 		}

@@ -123,8 +123,7 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 
 // tell sends an empty append that gets no answer, without blocking. It reports whether it could.
 func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
-	peers, ok := t.group.cfg.Peers.(directPeers)
-	return ok && t.group.Failed() == nil && peers.tell(t.group.cfg.ID, ServerID(to), req, mode)
+	return t.group.Failed() == nil && t.group.peers.tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
 // callBriefly sends a request whose answer is useless after the time of an election.
@@ -194,9 +193,7 @@ const resendAfter = 100 * time.Millisecond
 // awaitsReturn reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
 // would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
 func (t *transport) awaitsReturn(f *follower, err error) bool {
-	_, reconnects := t.group.cfg.Peers.(directPeers)
-	return reconnects && (errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)) &&
-		t.group.isMember(ServerID(f.id))
+	return t.group.peers.transient(err) && t.group.isMember(ServerID(f.id))
 }
 
 // sleep waits for d. It returns false if ctx ends first.

@@ -60,11 +60,6 @@ type Mux struct {
 	links  map[ServerID]*link
 }
 
-var (
-	_ ContextPeers = (*Mux)(nil)
-	_ directPeers  = (*Mux)(nil)
-)
-
 // NewMux returns a Mux without connections.
 func NewMux(cfg MuxConfig) *Mux {
 	if cfg.Ask == nil {
@@ -172,7 +167,7 @@ func modeOf(request any) sendMode {
 	return sendNow
 }
 
-// tell implements directPeers.
+// tell implements peerTransport.
 func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
 	s := m.connected(to)
 	if s != nil && !isHeartbeat(req) {

@@ -38,7 +38,7 @@ func (m *Mux) activity(of ServerID) *peerActivity {
 	return a.(*peerActivity)
 }
 
-// receiving implements directPeers.
+// receiving implements peerTransport.
 func (m *Mux) receiving(from ServerID) bool {
 	return since(m.activity(from).slow.Load()) < dataLostAfter
 }

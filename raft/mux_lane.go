@@ -15,7 +15,7 @@ type muxLane struct {
 	control, conn *session
 }
 
-// lane implements directPeers.
+// lane implements peerTransport.
 func (m *Mux) lane(group uint64, to ServerID) appendLane {
 	if control := m.connected(to); control != nil {
 		if conn := control.forEntries(group); conn != nil {

@@ -15,7 +15,7 @@ const (
 	aliveFor = 3 * pingAfter
 )
 
-// rest implements directPeers.
+// rest implements peerTransport.
 func (m *Mux) rest(group uint64, to ServerID, req *restRequest, late bool) restCall {
 	s := m.connected(to)
 	msg, err := encodeRequest(group, req, nil)
