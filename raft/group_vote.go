@@ -8,7 +8,6 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -55,13 +54,12 @@ func (g *Group) storeBallot(write func() error) error {
 	return err
 }
 
-func init() {
-	raftstate.BallotWriteAge = func(group any) time.Duration {
-		if began := group.(*Group).votes.storing.Load(); began != nil {
-			return time.Since(*began)
-		}
-		return 0
+// BallotWriteAge returns for how long the group has been writing its term or vote, or 0. It does not block.
+func (g *Group) BallotWriteAge() time.Duration {
+	if began := g.votes.storing.Load(); began != nil {
+		return time.Since(*began)
 	}
+	return 0
 }
 
 // deliverVote gives a request for a vote to raft.

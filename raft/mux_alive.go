@@ -3,12 +3,10 @@ package raft
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -189,19 +187,11 @@ func (r *roundTrips) add(d time.Duration) {
 // shortest returns 0 before the first measurement.
 func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
 
-func init() {
-	raftstate.RoundTrips = func(mux any, visit func(server string, least, mean time.Duration)) {
-		m := mux.(*Mux)
-		m.mu.Lock()
-		links := slices.Collect(maps.Values(m.links))
-		m.mu.Unlock()
-		for _, l := range links {
-			l.mu.Lock()
-			s := l.current
-			l.mu.Unlock()
-			if s != nil && s.trips.shortest() > 0 {
-				visit(string(l.to), s.trips.shortest(), time.Duration(s.trips.mean.Load()))
-			}
+// RoundTrips calls visit for each link that has measured its round trip.
+func (m *Mux) RoundTrips(visit func(to ServerID, least, mean time.Duration)) {
+	for _, l := range m.Links() {
+		if s := m.connected(l.To); s != nil && s.trips.shortest() > 0 {
+			visit(l.To, s.trips.shortest(), time.Duration(s.trips.mean.Load()))
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A million ids need no more memory than the newest maxIDs.
+// A million ids need no more memory than the newest MaxIDs.
 func TestAMillionIDs(t *testing.T) {
 	s := scripted(t, 1)
 	heap := func() int64 {
@@ -43,13 +43,13 @@ func TestAMillionIDs(t *testing.T) {
 		s.answered(1)
 		s.log = nil
 	}
-	if used := heap() - before; used > 24<<20 || s.p.state.ids.len() != maxIDs {
+	if used := heap() - before; used > 24<<20 || s.p.state.ids.len() != MaxIDs {
 		t.Errorf("%d ids need %d KiB", s.p.state.ids.len(), used>>10)
 	}
-	if dup, ok := errors.AsType[*DuplicateError](s.offer(batchOf(million - maxIDs))); !ok || len(dup.Records) != wire.MaxIDs || dup.Records[0].Offset != million-maxIDs {
+	if dup, ok := errors.AsType[*DuplicateError](s.offer(batchOf(million - MaxIDs))); !ok || len(dup.Records) != wire.MaxIDs || dup.Records[0].Offset != million-MaxIDs {
 		t.Errorf("the oldest ids that are remembered: %+v", dup)
 	}
-	must(t, s.offer(batchOf(million-maxIDs-wire.MaxIDs)))
+	must(t, s.offer(batchOf(million-MaxIDs-wire.MaxIDs)))
 	s.commit(s.take(), 1)
 	began := time.Now()
 	b := s.p.state.encode()
@@ -64,7 +64,7 @@ func TestWarningOfFullIDWindow(t *testing.T) {
 	p := newPartition(PartitionConfig{})
 	p.group = &Group{logger: zap.New(core)}
 	p.state.ids.keep = (2 * time.Hour).Milliseconds()
-	for range maxIDs - 1 {
+	for range MaxIDs - 1 {
 		p.state.ids.add(storedID{})
 	}
 	entry := storage.Entry{Payload: appendEntryID(make([]byte, entryHeaderBytes), entryID{})}

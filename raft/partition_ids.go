@@ -7,16 +7,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // These limits are part of the state machine, like those in partition_producers.go.
 const (
-	// maxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a snapshot.
-	maxIDs = raftstate.MostIDs
-	// idRetention is how long a partition remembers an id at least, if there are no more than maxIDs.
+	// MaxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a snapshot.
+	MaxIDs = 1 << 18
+	// idRetention is how long a partition remembers an id at least, if there are no more than MaxIDs.
 	idRetention = 2 * time.Minute
 	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a partition, a producer
 	// can be away for any time, and its first new records do not make the partition forget the ids of those before.
@@ -38,7 +37,7 @@ type idWindow struct {
 	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
 	next  uint64             // number of the next id
 	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
-	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there are maxIDs. With keep, the
+	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there are MaxIDs. With keep, the
 	// times of the ids are a part of the state.
 	keep int64
 }
@@ -63,9 +62,9 @@ func (w *idWindow) find(id wire.ID) (offset storage.Offset, stamp int64, ok bool
 	return w.ring[slot].offset, w.ring[slot].time, true
 }
 
-// add adds an id. It forgets the oldest one if there are maxIDs.
+// add adds an id. It forgets the oldest one if there are MaxIDs.
 func (w *idWindow) add(s storedID) {
-	if w.len() == maxIDs {
+	if w.len() == MaxIDs {
 		w.dropOldest()
 	}
 	if w.len() == len(w.ring) {
@@ -150,7 +149,7 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	}
 	w.clock = int64(d.unsigned())
 	n := d.unsigned()
-	if d.bad || n == 0 || n > maxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
+	if d.bad || n == 0 || n > MaxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
 		return malformed("partition state", "%d ids in %d bytes", n, len(d.b))
 	}
 	var s storedID
@@ -219,13 +218,13 @@ func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
 // warnOfFullWindowLocked logs, once an hour, that the next id displaces one that the stream's window should keep.
 func (p *Partition) warnOfFullWindowLocked() {
 	w, now := &p.state.ids, p.state.time
-	if w.len() < maxIDs || now < p.nextIDWarning || p.group == nil {
+	if w.len() < MaxIDs || now < p.nextIDWarning || p.group == nil {
 		return
 	}
 	if age := now - w.at(w.first).time; w.keep > 0 && age < w.keep {
 		p.nextIDWarning = now + time.Hour.Milliseconds()
 		p.group.logger.Warn("the partition forgets ids before the deduplication window ends, so a late retry is stored twice; use more partitions",
-			zap.Int("ids", maxIDs), zap.Duration("remembered", time.Duration(age)*time.Millisecond),
+			zap.Int("ids", MaxIDs), zap.Duration("remembered", time.Duration(age)*time.Millisecond),
 			zap.Duration("window", time.Duration(w.keep)*time.Millisecond))
 	}
 }

@@ -28,7 +28,12 @@ func OpenCatalogStable(path string) (*CatalogStable, error) {
 
 // OpenCatalogStableWith is OpenCatalogStable, and calls repaired with the reason whenever a file is rebuilt.
 func OpenCatalogStableWith(path string, repaired func(path string, damage error)) (*CatalogStable, error) {
-	files, err := openBallots(path, openCatalogFile, repaired)
+	return OpenCatalogStableRetrying(path, repaired, noRetry)
+}
+
+// OpenCatalogStableRetrying is OpenCatalogStableWith, and writes through retry; see OpenStableRetrying.
+func OpenCatalogStableRetrying(path string, repaired func(path string, damage error), retry func(write func() error) error) (*CatalogStable, error) {
+	files, err := openBallots(path, withRetry(openCatalogFile, retry), repaired)
 	if err != nil {
 		return nil, err
 	}

@@ -3,28 +3,21 @@ package raft
 import (
 	"errors"
 	"io/fs"
-
-	"github.com/tidewire/tidewire/internal/raftstate"
 )
 
-func init() {
-	raftstate.OpenStable = func(path string, repaired func(string, error), retry raftstate.Retry) (any, error) {
-		files, err := openBallots(path, withRetry(openSharedFile, retry), repaired)
-		return &StableStore{files}, err
-	}
-	raftstate.OpenCatalogStable = func(path string, repaired func(string, error), retry raftstate.Retry) (any, error) {
-		files, err := openBallots(path, withRetry(openCatalogFile, retry), repaired)
-		return &CatalogStable{files}, err
-	}
-}
+// retryFunc calls write, and may call it again after an error, for example when it has made room on the disk.
+type retryFunc func(write func() error) error
+
+// noRetry is the retryFunc that calls write once.
+func noRetry(write func() error) error { return write() }
 
 // retryingFile is a ballotFile that lets its owner make room on a full disk.
 type retryingFile struct {
 	ballotFile
-	retry raftstate.Retry
+	retry retryFunc
 }
 
-func withRetry(open func(string) (ballotFile, error), retry raftstate.Retry) func(string) (ballotFile, error) {
+func withRetry(open func(string) (ballotFile, error), retry retryFunc) func(string) (ballotFile, error) {
 	return func(path string) (ballotFile, error) {
 		f := &retryingFile{retry: retry}
 		if err := f.attempt(func() (err error) { f.ballotFile, err = open(path); return err }); err != nil {

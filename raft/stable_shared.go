@@ -31,7 +31,13 @@ func OpenStable(path string) (*StableStore, error) {
 
 // OpenStableWith is OpenStable, and calls repaired with the reason whenever a file is rebuilt.
 func OpenStableWith(path string, repaired func(path string, damage error)) (*StableStore, error) {
-	files, err := openBallots(path, openSharedFile, repaired)
+	return OpenStableRetrying(path, repaired, noRetry)
+}
+
+// OpenStableRetrying is OpenStableWith, and writes through retry. retry calls write, and may call it again after an
+// error, for example when it has made room on the disk.
+func OpenStableRetrying(path string, repaired func(path string, damage error), retry func(write func() error) error) (*StableStore, error) {
+	files, err := openBallots(path, withRetry(openSharedFile, retry), repaired)
 	if err != nil {
 		return nil, err
 	}

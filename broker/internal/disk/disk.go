@@ -12,7 +12,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -86,15 +85,12 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	votes, err := raftstate.OpenStable(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry)
-	if err != nil {
+	if dk.Stable, err = raft.OpenStableRetrying(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry); err != nil {
 		return nil, err
 	}
-	dk.Stable = votes.(*raft.StableStore)
-	if votes, err = raftstate.OpenCatalogStable(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry); err != nil {
+	if dk.catalogStable, err = raft.OpenCatalogStableRetrying(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry); err != nil {
 		return nil, err
 	}
-	dk.catalogStable = votes.(*raft.CatalogStable)
 	stable, err := dk.catalogStable.Group(cluster.CatalogGroup)
 	if err != nil {
 		return nil, err

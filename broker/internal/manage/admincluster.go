@@ -12,7 +12,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -74,8 +73,8 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	}
 	s.RoundTrips = make(map[uint64]diagnose.RoundTrip)
 	if mg.Clustered {
-		raftstate.RoundTrips(mg.peers.Mux, func(server string, least, mean time.Duration) {
-			s.RoundTrips[mg.NodeOf(raft.ServerID(server))] = diagnose.RoundTrip{Least: least, Mean: mean}
+		mg.peers.Mux.RoundTrips(func(server raft.ServerID, least, mean time.Duration) {
+			s.RoundTrips[mg.NodeOf(server)] = diagnose.RoundTrip{Least: least, Mean: mean}
 		})
 	}
 	s.Hosts, s.Load.Busiest = mg.Clients.Hosts(diagnose.MostHosts), mg.Clients.Busiest(time.Now())

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
+
+// MaxIDs is how many ids of records a partition remembers.
+const MaxIDs = raft.MaxIDs
 
 // Set are what this node serves. Readers take a snapshot of the set. A goroutine that starts or stops a stream holds the lock of
 // that stream. Opening and closing partitions takes long, so it is done under that lock alone, and no stream waits for another.
@@ -244,10 +246,10 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 func (rs *Replicas) WriteAge() time.Duration {
 	oldest := rs.disk.CatalogLog.WriteAge()
 	if g := rs.Group(cluster.CatalogGroup); g != nil {
-		oldest = max(oldest, raftstate.BallotWriteAge(g)/2)
+		oldest = max(oldest, g.BallotWriteAge()/2)
 	}
 	for _, p := range rs.Partitions.All() {
-		oldest = max(oldest, p.Raft.Log().WriteAge(), raftstate.BallotWriteAge(p.Raft.Group())/2)
+		oldest = max(oldest, p.Raft.Log().WriteAge(), p.Raft.Group().BallotWriteAge()/2)
 	}
 	return oldest
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -25,7 +25,7 @@ func TestWhatNeverFitsIsRefusedForGood(t *testing.T) {
 	for _, got := range []answer{
 		u.do(400, "POST /v1/publish/a?delay=2h", "x").has("LIMIT"),
 		u.do(400, "POST /v1/publish?subject=a&delay=2m&ttl=1m", line).has("LIMIT"),
-		u.do(413, "POST /v1/publish?subject=a&id=monday", strings.Repeat(line, raftstate.MostIDs+1)).has("262,144 ids"),
+		u.do(413, "POST /v1/publish?subject=a&id=monday", strings.Repeat(line, replica.MaxIDs+1)).has("262,144 ids"),
 		u.do(413, "POST /v1/publish?subject=a", strings.Repeat(" ", 8<<20)+line).has("memory.limit"),
 	} {
 		if got.header.Get("Retry-After") != "" {

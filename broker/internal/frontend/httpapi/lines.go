@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/raftstate"
 	"github.com/tidewire/tidewire/internal/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -98,9 +98,9 @@ func publishLines(x *exchange) error {
 	return nil
 }
 
-var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: raftstate.MostIDs, Message: fmt.Sprintf(
+var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: replica.MaxIDs, Message: fmt.Sprintf(
 	"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+
-		"send the lines in several requests, each with its own id", prose.Count(raftstate.MostIDs))}
+		"send the lines in several requests, each with its own id", prose.Count(replica.MaxIDs))}
 
 // parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
@@ -128,7 +128,7 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 			return err
 		}
 		if m.Id != "" || u.given.Id != "" {
-			if ids++; ids > raftstate.MostIDs {
+			if ids++; ids > replica.MaxIDs {
 				return errTooManyIDs
 			}
 		}
