@@ -24,24 +24,26 @@ const (
 
 var errSilent = errors.New("raft: nothing arrived from the other node for too long")
 
-// peerActivity is what all connections with one node have seen. The times are Unix nanoseconds.
+// peerActivity is what all connections with one node have seen. The times are readings of its clock.
 type peerActivity struct {
+	clock monotonic
 	heard atomic.Int64 // when the last bytes arrived
 	slow  atomic.Int64 // the last progress of a frame or a packet that has taken longer than pingAfter
 }
 
+func newPeerActivity() *peerActivity { return &peerActivity{clock: newMonotonic()} }
+
 // activity returns the peerActivity of a server.
 func (m *Mux) activity(of ServerID) *peerActivity {
-	a, _ := m.peers.LoadOrStore(of, new(peerActivity))
+	a, _ := m.peers.LoadOrStore(of, newPeerActivity())
 	return a.(*peerActivity)
 }
 
 // receiving implements peerTransport.
 func (m *Mux) receiving(from ServerID) bool {
-	return since(m.activity(from).slow.Load()) < dataLostAfter
+	peer := m.activity(from)
+	return peer.clock.since(peer.slow.Load()) < dataLostAfter
 }
-
-func since(unixNano int64) time.Duration { return time.Since(time.Unix(0, unixNano)) }
 
 // keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do
 // so, because a large frame delays the PINGs of its sender, but not those of its receiver.
@@ -78,18 +80,18 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 // noteCongestion counts the slow progress of this end's own packets as a sign of life. The other node's TCP stops
 // sending while the acks that it waits for stand in the same queue.
 func (c *muxConn) noteCongestion() {
-	if !c.isData.Load() && since(c.heard.Load()) < aliveFor {
+	if !c.isData.Load() && c.peer.clock.since(c.heard.Load()) < aliveFor {
 		return
 	}
-	if at := congestedAt(c.conn); at.After(time.Unix(0, c.peer.slow.Load())) {
-		c.peer.slow.Store(at.UnixNano())
+	if at := congestedAt(c.conn); at.After(c.peer.clock.timeOf(c.peer.slow.Load())) {
+		c.peer.slow.Store(c.peer.clock.readingAt(at))
 	}
 }
 
 // silent reports whether the connection counts as lost.
 func (c *muxConn) silent() bool {
 	if c.isData.Load() {
-		return c.silence() > dataLostAfter || since(max(c.peer.heard.Load(), c.peer.slow.Load())) > lostAfter
+		return c.silence() > dataLostAfter || c.peer.clock.since(max(c.peer.heard.Load(), c.peer.slow.Load())) > lostAfter
 	}
 	return c.silence() > lostAfter
 }
@@ -98,8 +100,11 @@ func (c *muxConn) silent() bool {
 // of the others, so a slow frame counts for all of them.
 func (c *muxConn) silence() time.Duration {
 	heard := c.heard.Load()
-	return since(max(heard, min(c.peer.slow.Load(), heard+int64(starvedFor))))
+	return c.peer.clock.since(max(heard, min(c.peer.slow.Load(), heard+int64(starvedFor))))
 }
+
+// lastHeard returns when the last bytes arrived.
+func (c *muxConn) lastHeard() time.Time { return c.peer.clock.timeOf(c.heard.Load()) }
 
 // Read reads from the connection, for c.in.
 func (c *muxConn) Read(b []byte) (int, error) {
@@ -114,7 +119,7 @@ func (c *muxConn) Read(b []byte) (int, error) {
 
 // arrived notes that bytes have arrived. The goroutine that reads calls it.
 func (c *muxConn) arrived() {
-	now := time.Now().UnixNano()
+	now := c.peer.clock.now()
 	c.heard.Store(now)
 	c.peer.heard.Store(now)
 	if c.frameBegan == 0 {

@@ -51,7 +51,7 @@ type muxConn struct {
 
 	// See mux_alive.go.
 	opened     time.Time
-	heard      atomic.Int64 // when the last bytes arrived, in Unix nanoseconds
+	heard      atomic.Int64 // when the last bytes arrived, by peer.clock
 	frameBegan int64        // when the first bytes of the frame that is being read arrived; 0 between frames
 	peer       *peerActivity
 	isData     atomic.Bool

@@ -27,7 +27,7 @@ func TestAppendsOfManyGroupsShareWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipe, _ := net.Pipe()
 		conn := &writeCounter{Conn: pipe}
-		s := newSession(t.Context(), conn, "2.1", new(peerActivity))
+		s := newSession(t.Context(), conn, "2.1", newPeerActivity())
 		defer s.end()
 		begin := func(group int) call {
 			entries := []*hraft.Log{{Index: 1, Term: 1, Data: []byte{7}}}

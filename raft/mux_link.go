@@ -123,7 +123,7 @@ func (l *link) set(s *session, refused bool) {
 	l.mu.Lock()
 	changed := s != l.current || refused != l.refused
 	if l.current != nil {
-		l.heard = time.Unix(0, l.current.heard.Load())
+		l.heard = l.current.lastHeard()
 	}
 	if s == nil && l.current != nil {
 		l.up = make(chan struct{})
@@ -143,7 +143,7 @@ func (l *link) state() Link {
 	defer l.mu.Unlock()
 	s := Link{To: l.to, Up: l.current != nil, Refused: l.refused, Heard: l.heard}
 	if l.current != nil {
-		s.Heard = time.Unix(0, l.current.heard.Load())
+		s.Heard = l.current.lastHeard()
 	}
 	return s
 }

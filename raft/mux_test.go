@@ -305,7 +305,7 @@ func TestAppendsWaitForAConnection(t *testing.T) {
 func TestSmallFramesPassLargeOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
-		from, to := newMuxConn(t.Context(), ours, new(peerActivity)), newMuxConn(t.Context(), theirs, new(peerActivity))
+		from, to := newMuxConn(t.Context(), ours, newPeerActivity()), newMuxConn(t.Context(), theirs, newPeerActivity())
 		send := func(group uint64, size int) {
 			m := message{group: group, kind: kindForward, head: []byte("head")}
 			m.add(make([]byte, size))
