@@ -40,7 +40,7 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
 # Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
-SLOW := ./cmd/tidewire ./raft ./storage ./broker/internal/frontend/native ./broker/internal/replica
+SLOW := ./cmd/tidewire ./raft/... ./storage ./broker/internal/frontend/native ./broker/internal/replica
 SLOW += ./broker/internal/frontend/natsport ./broker/internal/frontend/records ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
@@ -80,7 +80,7 @@ series: ## check the forecasts and the detector of unusual traffic against real 
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
-CONCURRENT := ./raft $(addprefix ./broker/internal/,frontend/native consume engine frontend/kafka node upkeep peer frontend/httpapi port replica placement)
+CONCURRENT := ./raft/... $(addprefix ./broker/internal/,frontend/native consume engine frontend/kafka node upkeep peer frontend/httpapi port replica placement)
 CONCURRENT += ./broker/internal/frontend/records ./cluster ./client/go ./storage ./broker/internal/frontend/nats/... ./broker/internal/frontend/natsport
 CONCURRENT += ./broker/nats ./broker/internal/streamrules ./broker/internal/memory
 
@@ -174,7 +174,7 @@ smoke: build build/peers build/nats-server ## run a short round of the cases of 
 
 microbench: ## run the Go benchmarks ten times, and summarize them with benchstat
 	@mkdir -p build
-	$(GO) test -run '^$$' -bench . -benchmem -count 10 ./proto/wire ./storage ./raft ./client/go | tee build/microbench.txt
+	$(GO) test -run '^$$' -bench . -benchmem -count 10 ./proto/wire ./storage ./raft/... ./client/go | tee build/microbench.txt
 	$(GO) tool benchstat build/microbench.txt
 
 nightly: build ## what is too long for test: 500 power cuts, 200 kills, fuzzing, 2 GiB restart; writes build/nightly.md

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // adapt returns the transport for Peers. No other file may ask what type they have.
-func adapt(peers Peers) peerTransport {
+func adapt(peers Peers) rpc.Transport {
 	call := func(_ context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
 		return peers.Call(group, to, request, response, body)
 	}
@@ -31,13 +33,13 @@ func (c *GroupConfig) noPeers() bool {
 type callFunc func(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 
 // muxPeers are a Mux, one of its generations, or a type that embeds a Mux.
-type muxPeers interface{ transport() peerTransport }
+type muxPeers interface{ transport() rpc.Transport }
 
 var _, _ muxPeers = (*Mux)(nil), generationPeers{}
 
 // muxAdapter is the transport of muxPeers. Calls pass through them, because a type that embeds a Mux may intercept calls.
 type muxAdapter struct {
-	peerTransport
+	rpc.Transport
 	call callFunc
 }
 
@@ -49,19 +51,21 @@ func (a muxAdapter) CallContext(ctx context.Context, group uint64, to ServerID, 
 type callAdapter struct{ call callFunc }
 
 func (a callAdapter) CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
-	if _, sized := request.(*sizedRecordsRequest); sized { // Peers.Call does not list it
+	if _, sized := request.(*rpc.SizedRecordsRequest); sized { // Peers.Call does not list it
 		return ErrRefused
 	}
 	return a.call(ctx, group, to, request, response, body)
 }
 
-func (a callAdapter) lane(group uint64, to ServerID) appendLane { return callLane{a.call, group, to} }
+func (a callAdapter) Lane(group uint64, to ServerID) rpc.Lane { return callLane{a.call, group, to} }
 
-func (callAdapter) tell(uint64, ServerID, *hraft.AppendEntriesRequest, sendMode) bool { return false }
-func (callAdapter) rest(uint64, ServerID, *restRequest, bool) restCall                { return nil }
-func (callAdapter) receiving(ServerID) bool                                           { return false }
-func (callAdapter) transient(error) bool                                              { return false }
-func (callAdapter) wireID(group uint64) uint64                                        { return group }
+func (callAdapter) Tell(uint64, ServerID, *hraft.AppendEntriesRequest, rpc.SendMode) bool {
+	return false
+}
+func (callAdapter) Rest(uint64, ServerID, *rpc.RestRequest, bool) rpc.RestCall { return nil }
+func (callAdapter) Receiving(ServerID) bool                                    { return false }
+func (callAdapter) Transient(error) bool                                       { return false }
+func (callAdapter) WireID(group uint64) uint64                                 { return group }
 
 // callLane waits for each answer, because calls keep no order.
 type callLane struct {
@@ -70,12 +74,12 @@ type callLane struct {
 	to    ServerID
 }
 
-func (callLane) trySend(*hraft.AppendEntriesRequest) awaitAnswer { return nil }
-func (callLane) roundTrip() time.Duration                        { return 0 }
-func (callLane) crowded() bool                                   { return false }
+func (callLane) TrySend(*hraft.AppendEntriesRequest) rpc.AwaitAnswer { return nil }
+func (callLane) RoundTrip() time.Duration                            { return 0 }
+func (callLane) Crowded() bool                                       { return false }
 
-func (l callLane) send(ctx context.Context, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
+func (l callLane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
 	var resp hraft.AppendEntriesResponse
 	err := l.call(ctx, l.group, l.to, req, &resp, nil)
-	return answerWith(&resp, nil), err
+	return rpc.AnswerWith(&resp, nil), err
 }

@@ -1,48 +1,23 @@
 // Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A Partition is a group
-// whose log is the data log of one partition of a stream. No other package imports hashicorp/raft.
+// whose log is the data log of one partition of a stream. Only this package and those below it import hashicorp/raft.
 //
-// The name of a file begins with its owner: group, partition, mux (the connections between nodes) or stable (terms and votes).
+// The name of most files begins with their owner, group or partition. What knows neither has a package of its own.
+// released.go, mux.go and stable.go export the public part of these:
 //
-// # Single write
+//	internal/rpc        the messages between replicas, and the Transport of a group; adapter.go makes one of any Peers
+//	internal/mux        the connections between nodes
+//	internal/ballots    terms and votes
+//	internal/entryfmt   the bytes of a partition's entries
+//	internal/hclogger   the logger of hashicorp/raft
 //
-// The Raft log is the data log. StoreLogs (group_logstore.go) writes each entry once, with one pwritev and one fdatasync, and assigns offsets as
-// it writes. Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same offsets.
+// # One log
+//
+// The Raft log is the data log. StoreLogs (group_logstore.go) appends each entry to it, and assigns offsets as it writes.
+// A large append is written once, to its segment. With a storage.WAL, a small one is written twice: first to the WAL, where
+// many logs share one sync, and later to its segment.
+//
+// Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same offsets.
 // The state machine reads headers and descriptors and never copies payload. Consumers read from the log itself, below the high watermark.
-//
-// # The entry of a partition
-//
-// Integers are little-endian. A data entry consists of a header, the batches
-// exactly as their producers encoded them, and one descriptor for each batch:
-//
-//	0         1      2              10       18        26        30        34     42       46
-//	+---------+------+--------------+--------+---------+---------+---------+------+--------+
-//	| Version | Kind | ProposerTerm | Number | Follows | Batches | Records | Time | Region |
-//	+---------+------+--------------+--------+---------+---------+---------+------+--------+
-//	| Region bytes: the batches, back to back                                              |
-//	+--------------------------------------------------------------------------------------+
-//	| Batches descriptors of 22 bytes: Producer u64 | Epoch u16 | Sequence u64 | Count u32 |
-//	+--------------------------------------------------------------------------------------+
-//	| with kind 5, for each record with an id: Record u32 (records before it) | ID 16 bytes |
-//	+--------------------------------------------------------------------------------------+
-//
-//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6, 4 for kind 7, 5 for kind 8; a reader refuses higher ones (ErrFormat)
-//	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (partition_kept.go), 5 data with ids,
-//	                   6 records with the offsets of another log (partition_restored.go), 7 as 5, and after the ids an i64 above 0: for how
-//	                   many ms the partition keeps ids, 8 age mark; 0 is invalid, so zeroed bytes never decode
-//	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
-//	Number        u64  counts the data entries that the proposer sealed in that term, from 1
-//	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term
-//	Batches       u32  number of descriptors at the end; at least 1
-//	Records       u32  the sum of their counts; at least 1
-//	Time          i64  the leader's time, Unix milliseconds, never below that of the previous entry
-//	Region        u32  bytes of the batches, at most MaxEntryBytes
-//
-// A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
-// In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
-// rest of it belongs to the partition's Attachment (partition_attachment.go). An age mark has a header of zeros, an offset (u64)
-// and a reading of the partition's stopwatch (u64, ms, at most 2^50); see partition_age.go.
-//
-// An entry has no checksum of its own, because the storage frame around it has one, and so has each batch.
 //
 // # Void entries
 //
@@ -100,8 +75,8 @@
 //	the group's resolver        waits for raft's futures, so that refused entries are noticed
 //	the group's leadership      handles each gain and loss of leadership, one after the other
 //	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
-//	one goroutine per request   Group.Serve, for another node; the appends of a group share one (mux_serve.go)
-//	a connection's writer       sends the frames of many groups with one write (mux_conn.go)
+//	one goroutine per request   Group.Serve, for another node; the appends of a group share one (internal/mux/serve.go)
+//	a connection's writer       sends the frames of many groups with one write (internal/mux/conn.go)
 //
 // # Problems of hashicorp/raft
 //
@@ -110,7 +85,7 @@
 //   - A follower commits more entries than the leader's request covers. group_serve.go lowers the commit index.
 //   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other requests (group_transport.go).
 //   - installSnapshot leaves a stale last entry, #697. It never runs (group_install.go).
-//   - The term and the candidate of a vote are two writes, #661. Here they are one write (stable.go).
+//   - The term and the candidate of a vote are two writes, #661. Here they are one write (internal/ballots).
 //   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (group_transport.go).
 //   - A candidate may keep a failed leader for ever, and refuse all pre-votes. Here it forgets that leader (group_vote.go).
 //   - A voter refuses a candidate that was added without its knowledge. Here a longer log gets the vote (group_vote.go).

@@ -5,17 +5,18 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/raft/internal/ballots"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // Errors that a caller may want to handle. The typed errors below unwrap to these and carry details.
 var (
 	// ErrNotLeader: nothing was written. Ask the leader. Retriable.
-	ErrNotLeader = atleader.ErrNotLeader
+	ErrNotLeader = rpc.ErrNotLeader
 	// ErrUnknownOutcome: this node lost leadership while the entry was in flight, so the entry may or may not be committed. Retriable with
 	// the same sequence, because the leader recognises duplicates.
-	ErrUnknownOutcome = atleader.ErrUnknownOutcome
+	ErrUnknownOutcome = rpc.ErrUnknownOutcome
 	// ErrOverloaded: a queue is full, and nothing was written. Retriable after the delay.
 	ErrOverloaded = errors.New("raft: overloaded")
 	// ErrSequenceGap: an earlier batch of the producer is missing. Retriable from the expected sequence.
@@ -38,40 +39,26 @@ var (
 	// ErrRepeatedID: two records of the batch have the same id.
 	ErrRepeatedID = errors.New("raft: two records of one batch have the same id")
 	// ErrTooLarge: the batch is larger than MaxEntryBytes.
-	ErrTooLarge = errors.New("raft: too large")
+	ErrTooLarge = rpc.ErrTooLarge
 	// ErrClosed: the group or partition was stopped.
-	ErrClosed = atleader.ErrClosed
+	ErrClosed = rpc.ErrClosed
 	// ErrFailed: a write failed, and the group stopped for good. The process is about to exit.
 	ErrFailed = errors.New("raft: group failed")
 	// ErrNoPeer: the request could not be sent, because there is no connection to that server.
-	ErrNoPeer = atleader.ErrNoPeer
+	ErrNoPeer = rpc.ErrNoPeer
 	// ErrRefused: this node never serves such a request.
-	ErrRefused = errors.New("raft: request refused")
+	ErrRefused = rpc.ErrRefused
 	// ErrFull: this replica's disk has no room for the entries.
 	ErrFull = errors.New("raft: no room on disk")
 	// ErrFormat: this version cannot read the bytes.
-	ErrFormat = errors.New("raft: unknown format")
+	ErrFormat = rpc.ErrFormat
 	// ErrStable: term and vote are unreadable or contradict the log. The group does not start and does not vote.
-	ErrStable = errors.New("raft: term and vote cannot be trusted")
+	ErrStable = ballots.ErrStable
 	// ErrLogLost: the log ends before an entry that it held according to the snapshot or the vote.
 	ErrLogLost = errors.New("raft: the log lost entries")
 	// ErrDiskStalled: a write takes so long that this node must not act as a healthy leader.
 	ErrDiskStalled = errors.New("raft: disk stalled")
 )
-
-// NotLeaderError names the leader, if this node knows it.
-type NotLeaderError struct {
-	Group  uint64
-	Leader ServerID // "" when unknown
-}
-
-func (e *NotLeaderError) Error() string {
-	if e.Leader == "" {
-		return fmt.Sprintf("raft: this node does not lead group %d, and knows no leader", e.Group)
-	}
-	return fmt.Sprintf("raft: this node does not lead group %d, %s does", e.Group, e.Leader)
-}
-func (e *NotLeaderError) Unwrap() error { return ErrNotLeader }
 
 // OverloadedError says when to try again.
 type OverloadedError struct {
@@ -160,50 +147,6 @@ func (e *ProducerError) Error() string {
 }
 func (e *ProducerError) Unwrap() error { return e.reason }
 
-// FormatError says which bytes could not be read, and why.
-type FormatError struct {
-	What   string // "entry", "snapshot", "partition state", "vote"
-	Reason string
-}
-
-func (e *FormatError) Error() string { return "raft: " + e.What + ": " + e.Reason }
-func (e *FormatError) Unwrap() error { return ErrFormat }
-
-// VersionError means that another version of Tidewire wrote the bytes. It unwraps to ErrFormat and storage.ErrVersion.
-type VersionError struct {
-	What           string // as in FormatError
-	Version, Reads uint8
-}
-
-func (e *VersionError) Error() string {
-	return fmt.Sprintf("raft: %s: version %d, this binary reads %d", e.What, e.Version, e.Reads)
-}
-func (e *VersionError) Unwrap() []error { return []error{ErrFormat, storage.ErrVersion} }
-
-func malformed(what, format string, args ...any) error {
-	return &FormatError{What: what, Reason: fmt.Sprintf(format, args...)}
-}
-
-// StableError says why the term and vote of a group cannot be trusted.
-type StableError struct {
-	Group  uint64
-	Reason string
-	Cause  error // why the first copy is unreadable, if it is
-}
-
-func (e *StableError) Error() string {
-	if e.Cause != nil {
-		return fmt.Sprintf("raft: term and vote of group %d: %s: %v", e.Group, e.Reason, e.Cause)
-	}
-	return fmt.Sprintf("raft: term and vote of group %d: %s", e.Group, e.Reason)
-}
-func (e *StableError) Unwrap() []error {
-	if e.Cause != nil {
-		return []error{ErrStable, e.Cause}
-	}
-	return []error{ErrStable}
-}
-
 // LogLostError says how far the log should reach, and where it ends.
 type LogLostError struct {
 	Group    uint64
@@ -218,15 +161,3 @@ func (e *LogLostError) Error() string {
 	return fmt.Sprintf("raft: the log of group %d ends at index %d, but index %d was durable", e.Group, e.Last, e.Expected)
 }
 func (e *LogLostError) Unwrap() error { return ErrLogLost }
-
-// PeerError says which server could not be reached.
-type PeerError struct {
-	Group  uint64
-	Server ServerID
-	reason error
-}
-
-func (e *PeerError) Error() string {
-	return fmt.Sprintf("%v: group %d, server %s", e.reason, e.Group, e.Server)
-}
-func (e *PeerError) Unwrap() error { return e.reason }

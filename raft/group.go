@@ -11,6 +11,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -20,7 +21,7 @@ import (
 // a leadership transfer that raft never ends, stops one instance and starts the next.
 type Group struct {
 	cfg    GroupConfig
-	peers  peerTransport
+	peers  rpc.Transport
 	logs   *logStore
 	snaps  *snapshotStore
 	fsm    *fsm
@@ -62,7 +63,7 @@ type Group struct {
 	run     *run       // nil while raft is stopped
 	stopped bool
 	leads   bool
-	ledFrom position      // the barrier with which this leadership began
+	ledFrom rpc.Position  // the barrier with which this leadership began
 	changed time.Time     // when leads changed
 	leading chan struct{} // closed while this node leads
 
@@ -104,7 +105,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if !cfg.Join {
 		g.logs.first = configurationOf(cfg.Voters)
 	} else {
-		g.logs.beforeFirstAck = cfg.Stable.recordEntries
+		g.logs.beforeFirstAck = cfg.Stable.ballot.RecordEntries
 	}
 	if cfg.Observer != nil {
 		g.logs.writes = new(writeTimes)
@@ -152,14 +153,14 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 func (g *Group) checkState() (empty bool, err error) {
 	b := g.cfg.Log.Bounds()
 	snaps := g.cfg.Log.Snapshots()
-	vote, exists := g.cfg.Stable.state()
+	vote, exists := g.cfg.Stable.ballot.State()
 	hasEntries := b.Last >= b.First
 	if !hasEntries && len(snaps) == 0 && b.First <= 1 {
 		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
-		// entries (Stable.recordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
+		// entries (Stable.RecordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
 		alone := !g.cfg.Join && len(g.cfg.Voters) == 1
-		noted := vote.missing != (position{}) && !(alone && vote.missing.index == unknownIndex)
-		if !noted && (vote.voteTerm > 0 || vote.term > 1 && !g.cfg.Join) {
+		noted := vote.Missing != (rpc.Position{}) && !(alone && vote.Missing.Index == rpc.UnknownIndex)
+		if !noted && (vote.VoteTerm > 0 || vote.Term > 1 && !g.cfg.Join) {
 			return false, &LogLostError{Group: g.cfg.ID}
 		}
 		return true, nil
@@ -180,8 +181,8 @@ func (g *Group) checkState() (empty bool, err error) {
 	switch {
 	case !exists:
 		return false, &StableError{Group: g.cfg.ID, Reason: "they are missing, but the log has entries"}
-	case storage.Term(vote.term) < lastTerm:
-		return false, &StableError{Group: g.cfg.ID, Reason: fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.term, lastTerm)}
+	case storage.Term(vote.Term) < lastTerm:
+		return false, &StableError{Group: g.cfg.ID, Reason: fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.Term, lastTerm)}
 	}
 	return false, nil
 }
@@ -189,7 +190,7 @@ func (g *Group) checkState() (empty bool, err error) {
 // bootstrap writes entry 1 of term 1, which names the voters. hraft.BootstrapCluster writes the same, but cannot be repeated after a crash
 // between its two writes. Every voter writes the same bytes.
 func (g *Group) bootstrap() error {
-	if err := g.cfg.Stable.advanceTerm(1); err != nil {
+	if err := g.cfg.Stable.ballot.AdvanceTerm(1); err != nil {
 		g.fail(err)
 		return err
 	}
@@ -279,8 +280,8 @@ func (g *Group) Term() storage.Term {
 	if r := g.current(); r != nil {
 		return storage.Term(r.raft.CurrentTerm())
 	}
-	b, _ := g.cfg.Stable.state()
-	return storage.Term(b.term)
+	b, _ := g.cfg.Stable.ballot.State()
+	return storage.Term(b.Term)
 }
 
 // Quorum returns how many voters are a majority, and how many voters there are.

@@ -1,6 +1,10 @@
 package raft
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tidewire/tidewire/raft/internal/mux"
+)
 
 func TestAGroupIsAtRiskWhileAVoterIsSilent(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
@@ -10,7 +14,7 @@ func TestAGroupIsAtRiskWhileAVoterIsSilent(t *testing.T) {
 			t.Error("a whole group is at risk")
 		}
 		w.silence("3.1")
-		pass(aliveFor + 2*watchedTimeout)
+		pass(mux.AliveFor + 2*watchedTimeout)
 		if !leader.AtRisk() || w.replicas["2.1"].Group().AtRisk() {
 			t.Error("not just the leader says that the group is at risk")
 		}

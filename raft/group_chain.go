@@ -7,6 +7,8 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -29,8 +31,8 @@ func (c chain) next(term storage.Term) uint64 {
 }
 
 // accepts reports whether an entry with this header, stored in this term, is valid.
-func (c chain) accepts(term storage.Term, h entryHeader) bool {
-	return h.kind.hasRecords() && h.term == term && h.follows == c.next(term)
+func (c chain) accepts(term storage.Term, h entryfmt.Header) bool {
+	return h.Kind.HasRecords() && h.Term == term && h.Follows == c.next(term)
 }
 
 // entryRule decides how many records an entry holds. It gives the same results
@@ -64,41 +66,41 @@ var errKeepsChain = errors.New("raft: the entry does not change the chain")
 type partitionRule struct{}
 
 func (partitionRule) evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (uint32, int64, chain, error) {
-	h, err := parseEntry(payload)
+	h, err := entryfmt.Parse(payload)
 	if err != nil {
 		return 0, 0, c, err
 	}
-	if h.kind == kindRestored {
-		if storage.Offset(h.number) != end {
+	if h.Kind == entryfmt.KindRestored {
+		if storage.Offset(h.Number) != end {
 			return 0, 0, c, nil
 		}
-		return h.records, h.time, c, nil
+		return h.Records, h.Time, c, nil
 	}
 	if !c.accepts(term, h) {
 		// The entry is void, or it is a control entry. Neither gets a time. A void
 		// entry is proposed again, and times in the log must never go backwards.
 		return 0, 0, c, nil
 	}
-	return h.records, h.time, chain{term: term, number: h.number}, nil
+	return h.Records, h.Time, chain{term: term, number: h.Number}, nil
 }
 
 func (partitionRule) chainAfter(term storage.Term, payload []byte) (chain, error) {
-	h, err := parseHeader(payload)
-	if err == nil && h.kind == kindRestored {
+	h, err := entryfmt.ParseHeader(payload)
+	if err == nil && h.Kind == entryfmt.KindRestored {
 		return chain{}, errKeepsChain
 	}
-	if err == nil && !h.kind.hasRecords() {
-		err = malformed("entry", "kind %d holds no records", h.kind)
+	if err == nil && !h.Kind.HasRecords() {
+		err = rpc.Malformed("entry", "kind %d holds no records", h.Kind)
 	}
 	if err != nil {
 		return chain{}, err
 	}
-	return chain{term: term, number: h.number}, nil
+	return chain{term: term, number: h.Number}, nil
 }
 
 func (partitionRule) published(payload []byte) bool {
-	h, err := parseHeader(payload)
-	return err == nil && h.kind != kindLogStart
+	h, err := entryfmt.ParseHeader(payload)
+	return err == nil && h.Kind != entryfmt.KindLogStart
 }
 
 // rebuildChain finds the chain after the last entry of the log. It walks back to the

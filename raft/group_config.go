@@ -10,6 +10,9 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/ballots"
+	"github.com/tidewire/tidewire/raft/internal/hclogger"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -163,14 +166,14 @@ func (c GroupConfig) Validate() error {
 			errs = append(errs, errors.New("raft: "+what))
 		}
 	}
-	must(c.Server != "" && len(c.Server) <= maxCandidate, "Server must have 1 to 255 bytes")
+	must(c.Server != "" && len(c.Server) <= ballots.MaxCandidate, "Server must have 1 to 255 bytes")
 	must(c.Log != nil, "Log is required")
 	must(c.Stable != nil, "Stable is required")
 	must(c.Machine != nil, "Machine is required")
 	must(c.Fatal != nil, "Fatal is required")
 	c = c.withDefaults()
 	must(c.Join || slices.Contains(c.Voters, c.Server), "Voters must name Server")
-	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= maxAppendEntries, "MaxAppendEntries must be 16 to 1024")
+	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= rpc.MaxAppendEntries, "MaxAppendEntries must be 16 to 1024")
 	must(c.ElectionTimeout >= c.HeartbeatTimeout, "ElectionTimeout must not be below HeartbeatTimeout")
 	must(c.LeaderLease <= c.HeartbeatTimeout, "LeaderLease must not exceed HeartbeatTimeout")
 	must(min(c.HeartbeatTimeout, c.LeaderLease) >= 5*time.Millisecond, "HeartbeatTimeout and LeaderLease must be at least 5 ms")
@@ -206,6 +209,6 @@ func (c *GroupConfig) raftConfig(notify chan<- bool, single bool) *hraft.Config 
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.NotifyCh = notify
-	conf.Logger = newLogger(c.Logger.WithLazy(zap.Uint64("group", c.ID)))
+	conf.Logger = hclogger.New(c.Logger.WithLazy(zap.Uint64("group", c.ID)))
 	return conf
 }

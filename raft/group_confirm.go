@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -17,7 +18,7 @@ import (
 //
 // Errors: that of ctx, together with the reason why the leader could not answer; ErrNotLeader; ErrClosed; ErrFailed.
 func (g *Group) Confirm(ctx context.Context) error {
-	return g.confirm(ctx, &readIndexRequest{}, g.CutOff, g.RefusesRecords)
+	return g.confirm(ctx, &rpc.ReadIndexRequest{}, g.CutOff, g.RefusesRecords)
 }
 
 // ConfirmProposals is Confirm, but also waits for the entries that the leader has not committed yet. It appends an entry.
@@ -49,7 +50,7 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 	return g.waitApplied(ctx, answer.Applied, noEntries)
 }
 
-// confirmAt sends a *readIndexRequest or a *ConfirmRequest to another server.
+// confirmAt sends a *rpc.ReadIndexRequest or a *ConfirmRequest to another server.
 func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, answer *ConfirmResponse) error {
 	err := g.call(ctx, leader, request, answer, nil)
 	if errors.Is(err, ErrRefused) { // an older version leads
@@ -58,9 +59,9 @@ func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, ans
 	return err
 }
 
-// confirmHere answers a *readIndexRequest or a *ConfirmRequest on the leader.
+// confirmHere answers a *rpc.ReadIndexRequest or a *ConfirmRequest on the leader.
 func (g *Group) confirmHere(ctx context.Context, request any) (storage.Index, error) {
-	if _, reads := request.(*readIndexRequest); reads {
+	if _, reads := request.(*rpc.ReadIndexRequest); reads {
 		return g.readIndex(ctx)
 	}
 	err := g.Barrier(ctx)

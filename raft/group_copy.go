@@ -7,6 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -22,15 +23,15 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 	g, log := s.group, s.group.cfg.Log
 	same := from - 1 // the logs are the same up to here
 	for from <= to {
-		a := s.ask(server, surveyRequest{from: from, to: to + 1})
-		if a != nil && a.end.term == term && from < a.first && !a.leads {
-			return s.skipToSnapshot(server, a.first-1, same)
+		a := s.ask(server, rpc.SurveyRequest{From: from, To: to + 1})
+		if a != nil && a.End.Term == term && from < a.First && !a.Leads {
+			return s.skipToSnapshot(server, a.First-1, same)
 		}
 		// With the same last term, all answers are about the log of one leader.
-		if a == nil || a.end.term != term || len(a.Entries) == 0 || a.end.below(endOf(log)) && a.committed < to {
+		if a == nil || a.End.Term != term || len(a.Entries) == 0 || a.End.Below(endOf(log)) && a.Committed < to {
 			return fmt.Errorf("raft: %s cannot send entry %d of group %d now", server, from, g.cfg.ID)
 		}
-		entries := a.list()
+		entries := a.List()
 		for ; len(entries) > 0 && from <= log.Bounds().Last; entries, from = entries[1:], from+1 {
 			own, err := log.Header(from)
 			if errors.Is(err, storage.ErrCorrupt) {
@@ -51,7 +52,7 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 		case same < log.Bounds().Last:
 			err = g.truncate(same + 1)
 		default:
-			err = g.appendCopies(entries, a.committed)
+			err = g.appendCopies(entries, a.Committed)
 		}
 		if err != nil {
 			return err
@@ -72,18 +73,18 @@ func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error
 		return err
 	case g.holds(blob.index, blob.term):
 		return g.saveSnapshot(blob)
-	case end.index > same && (end.term != blob.term || end.index >= blob.index):
+	case end.Index > same && (end.Term != blob.term || end.Index >= blob.index):
 		if err := g.truncate(same + 1); err != nil {
 			return err
 		}
 	}
-	if err := g.cfg.Stable.advanceTerm(uint64(blob.term)); err != nil {
+	if err := g.cfg.Stable.ballot.AdvanceTerm(uint64(blob.term)); err != nil {
 		return err
 	}
 	return g.cfg.Log.AppendLost(storage.Entry{Index: blob.index, Term: blob.term, Base: blob.mark.end}, blob.index)
 }
 
-// appendCopies appends entries of a surveyResponse.
+// appendCopies appends entries of a rpc.SurveyResponse.
 func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) error {
 	last := entries[len(entries)-1]
 	if end := g.cfg.Log.Bounds().End; entries[0].Base != end {
@@ -92,7 +93,7 @@ func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) e
 	if g.cfg.Full() {
 		return ErrFull
 	}
-	if err := g.cfg.Stable.advanceTerm(uint64(last.Term)); err != nil {
+	if err := g.cfg.Stable.ballot.AdvanceTerm(uint64(last.Term)); err != nil {
 		return err
 	}
 	if isLost(last) {
@@ -135,7 +136,7 @@ func (g *Group) copyAppend(r *run, req *hraft.AppendEntriesRequest) (any, error)
 		if !fits() { // another leader came first
 			return nil
 		}
-		last, _ := lastOf(req)
+		last, _ := rpc.LastOf(req)
 		from := max(storage.Index(req.PrevLogEntry), g.committed()) + 1
 		return s.copyLog(ServerID(req.ID), storage.Term(req.Term), from, storage.Index(last))
 	})

@@ -11,6 +11,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -31,11 +32,11 @@ func (n *testNode) followerPartition(t *testing.T) *testPartition {
 type trimmedLeader struct{ NoPeers }
 
 func (p trimmedLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
-	req, ok := request.(*surveyRequest)
+	req, ok := request.(*rpc.SurveyRequest)
 	if !ok {
 		return p.NoPeers.Call(group, to, request, response, body)
 	}
-	*response.(*surveyResponse) = surveyResponse{end: position{1, 10}, first: 11, leads: true, EntriesResponse: EntriesResponse{Next: req.to}}
+	*response.(*rpc.SurveyResponse) = rpc.SurveyResponse{End: rpc.Position{Term: 1, Index: 10}, First: 11, Leads: true, EntriesResponse: EntriesResponse{Next: req.To}}
 	return nil
 }
 
@@ -270,7 +271,7 @@ func TestCatchingUpIsBounded(t *testing.T) {
 	eventually(t, "the third replica", func() bool { return g.replicas["3.1"].HighWatermark() == 20 })
 	g.net.mu.Lock()
 	defer g.net.mu.Unlock()
-	if largest > maxAppendBytes || largest < maxAppendBytes/2 {
+	if largest > rpc.MaxAppendBytes || largest < rpc.MaxAppendBytes/2 {
 		t.Fatalf("a request of %d bytes", largest)
 	}
 }
@@ -432,7 +433,7 @@ func TestTornLogsOfAllReplicas(t *testing.T) {
 	must(t, leader.publish(&Pending{Producer: 8, Count: 1}, batch(8, 0, 500)).Err)
 	for id, p := range g.replicas {
 		eventually(t, "the records of "+string(id), func() bool { return p.HighWatermark() == 3 })
-		eventually(t, "the full log of "+string(id), func() bool { return p.node.group().missing() == position{} })
+		eventually(t, "the full log of "+string(id), func() bool { return p.node.group().ballot.Missing() == rpc.Position{} })
 	}
 }
 

@@ -1,17 +1,16 @@
 package raft
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -25,23 +24,10 @@ import (
 // their logs end. No disk has more than the longest of these logs, so that one may lead. After a torn write, the
 // answer of the former leader can be enough (group_formerleader.go).
 
-// position is where a log ends. Positions are ordered as Raft compares logs (§5.4.1).
-type position struct {
-	term  storage.Term
-	index storage.Index
-}
-
-func (p position) below(q position) bool {
-	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index)) < 0
-}
-
-func endOf(log *storage.Log) position {
+func endOf(log *storage.Log) rpc.Position {
 	b := log.Bounds()
-	return position{b.LastTerm, b.Last}
+	return rpc.Position{Term: b.LastTerm, Index: b.Last}
 }
-
-// unknownIndex is the index of a position above every end that the log can have had in the term.
-const unknownIndex = math.MaxUint64
 
 // Doubt reports whether this replica may lack entries that it has acknowledged, or waits for good copies of corrupt
 // ones. unheard are the servers that must answer before it can help to elect a leader.
@@ -62,7 +48,7 @@ func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Lo
 // NoteVanished tells a stopped replica that its log once continued up to a committed entry. The replica is then in
 // doubt. The missing entries become a hole, and so keep their offsets.
 func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) error {
-	if missing := stable.missing(); missing != (position{}) && missing.index != unknownIndex {
+	if missing := stable.ballot.Missing(); missing != (rpc.Position{}) && missing.Index != rpc.UnknownIndex {
 		return nil // the replica has truncated the log itself, or is new
 	}
 	if err := stable.NoteTorn(); err != nil {
@@ -75,22 +61,24 @@ func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) err
 }
 
 // lacks reports whether the log may lack entries that this replica has acknowledged.
-func (g *Group) lacks() bool { return endOf(g.cfg.Log).below(g.cfg.Stable.missing()) }
+func (g *Group) lacks() bool { return endOf(g.cfg.Log).Below(g.cfg.Stable.ballot.Missing()) }
 
 // torn reports whether that is because of its last write before a crash.
-func (g *Group) torn() bool { return g.lacks() && g.cfg.Stable.missing().index == unknownIndex }
+func (g *Group) torn() bool {
+	return g.lacks() && g.cfg.Stable.ballot.Missing().Index == rpc.UnknownIndex
+}
 
 // mayElect returns an error if a log with this end may lack entries that this replica has acknowledged and forgotten.
-func (g *Group) mayElect(end position) error {
-	needed := g.cfg.Stable.missing()
+func (g *Group) mayElect(end rpc.Position) error {
+	needed := g.cfg.Stable.ballot.Missing()
 	if r := g.current(); r != nil {
-		for _, bound := range []*position{r.longest.Load(), r.vouched.Load()} {
-			if bound != nil && bound.below(needed) {
+		for _, bound := range []*rpc.Position{r.longest.Load(), r.vouched.Load()} {
+			if bound != nil && bound.Below(needed) {
 				needed = *bound
 			}
 		}
 	}
-	if g.awaitsFirstLeader() || g.lacks() && end.below(needed) {
+	if g.awaitsFirstLeader() || g.lacks() && end.Below(needed) {
 		return fmt.Errorf("%w: no vote in group %d for a log that may lack entries", ErrRefused, g.cfg.ID)
 	}
 	return nil
@@ -101,7 +89,7 @@ func (g *Group) mayCampaign() error { return g.mayElect(endOf(g.cfg.Log)) }
 
 // resolveDoubt works in the background until this run of raft has no doubt.
 func (g *Group) resolveDoubt(r *run) {
-	if g.cfg.Stable.missing() == (position{}) || r.doubted.Swap(true) {
+	if g.cfg.Stable.ballot.Missing() == (rpc.Position{}) || r.doubted.Swap(true) {
 		return
 	}
 	g.goBackground(func() {
@@ -129,7 +117,7 @@ func (g *Group) endDoubt(r *run) {
 	if g.current() != r { // the next run may have lost more, and checks again
 		return
 	}
-	if err := g.cfg.Stable.clearMissing(); err != nil {
+	if err := g.cfg.Stable.ballot.ClearMissing(); err != nil {
 		g.fail(err)
 	}
 }
@@ -137,17 +125,17 @@ func (g *Group) endDoubt(r *run) {
 // compareEnds limits the doubt to the log of the former leader, and to the longest log if all replicas answer.
 func (g *Group) compareEnds(r *run) {
 	s := g.newSurvey(r.trans.ctx)
-	complete := s.askAll(surveyRequest{}, func(server ServerID, a *surveyResponse) bool {
+	complete := s.askAll(rpc.SurveyRequest{}, func(server ServerID, a *rpc.SurveyResponse) bool {
 		s.askFormerLeader(r, server, a)
-		return a.leads
+		return a.Leads
 	})
 	if !complete || !s.speaksForGroup() {
 		return
 	}
 	best, end, canLead := g.cfg.Server, endOf(g.cfg.Log), true
 	for _, id := range s.answered() {
-		if a := s.answers[id]; end.below(a.end) || end == a.end && !canLead {
-			best, end, canLead = id, a.end, hasVote(a.members, id) && hasVote(g.Members(), id)
+		if a := s.answers[id]; end.Below(a.End) || end == a.End && !canLead {
+			best, end, canLead = id, a.End, hasVote(a.Members, id) && hasVote(g.Members(), id)
 		}
 	}
 	if best == g.cfg.Server {
@@ -159,9 +147,9 @@ func (g *Group) compareEnds(r *run) {
 	}
 	r.longest.Store(&end)
 	a := s.answers[best]
-	votes := hasVote(g.Members(), g.cfg.Server) || hasVote(a.members, g.cfg.Server) // a truncation may have removed its vote
+	votes := hasVote(g.Members(), g.cfg.Server) || hasVote(a.Members, g.cfg.Server) // a truncation may have removed its vote
 	if from := g.committed() + 1; !canLead && votes {
-		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.term, from, end.index) })
+		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.Term, from, end.Index) })
 	}
 }
 
@@ -169,7 +157,7 @@ func (g *Group) compareEnds(r *run) {
 // half of the voters, have gone with lost disks: an operator has to accept that.
 func (s *survey) speaksForGroup() bool {
 	g := s.group
-	if g.cfg.Joining() && !s.some(func(a *surveyResponse) bool { return !a.fresh }) {
+	if g.cfg.Joining() && !s.some(func(a *rpc.SurveyResponse) bool { return !a.Fresh }) {
 		return false
 	}
 	voters, gone := 0, 0
@@ -180,7 +168,7 @@ func (s *survey) speaksForGroup() bool {
 			}
 		}
 	}
-	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *surveyResponse) bool { return !a.end.below(g.cfg.Stable.missing()) })
+	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.ballot.Missing()) })
 }
 
 // doubts is what a replica in doubt knows about the others.
@@ -194,7 +182,7 @@ type doubts struct {
 
 // claim is what a request has told about the log of its sender.
 type claim struct {
-	end   position
+	end   rpc.Position
 	leads bool
 }
 
@@ -209,7 +197,7 @@ func (d *doubts) hear(request any) {
 	case *hraft.RequestPreVoteRequest:
 		from, term, index = r.ID, r.LastLogTerm, r.LastLogIndex
 	case *hraft.AppendEntriesRequest:
-		from, term, index, leads = r.ID, r.Term, unknownIndex, true
+		from, term, index, leads = r.ID, r.Term, rpc.UnknownIndex, true
 	default:
 		return
 	}
@@ -218,7 +206,7 @@ func (d *doubts) hear(request any) {
 	if d.heard == nil {
 		d.heard = make(map[ServerID]claim)
 	}
-	d.heard[ServerID(from)] = claim{position{storage.Term(term), storage.Index(index)}, leads}
+	d.heard[ServerID(from)] = claim{rpc.Position{Term: storage.Term(term), Index: storage.Index(index)}, leads}
 }
 
 func (d *doubts) lastHeard(server ServerID) (claim, bool) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -45,12 +46,12 @@ func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) err
 func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry, next storage.Index) {
 	next = end
 	var knownLost, ambiguous, settled bool
-	complete := f.askAll(surveyRequest{from: from, to: end}, func(_ ServerID, a *surveyResponse) bool {
-		list, agreed := a.list(), h.agreed(f.group.committed(), a)
+	complete := f.askAll(rpc.SurveyRequest{From: from, To: end}, func(_ ServerID, a *rpc.SurveyResponse) bool {
+		list, agreed := a.List(), h.agreed(f.group.committed(), a)
 		switch {
 		case len(list) == 0:
-			if from < a.first {
-				ambiguous, settled = true, settled || a.settled > a.start
+			if from < a.First {
+				ambiguous, settled = true, settled || a.Settled > a.Start
 			}
 			if a.Next > from {
 				next = min(next, a.Next)
@@ -86,7 +87,7 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool) {
 	all := []storage.Remains{f.group.cfg.Log.Remains(i)}
 	for _, id := range f.answered() {
-		all = append(all, f.answers[id].remains)
+		all = append(all, f.answers[id].Remains)
 	}
 	for n, remains := range all {
 		e, ok := remains.Splice(all)
@@ -100,7 +101,7 @@ func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool)
 
 // FirstRepairable returns the first offset of the corrupt range [from, to) that Repair would bring back, or to.
 func (g *Group) FirstRepairable(ctx context.Context, damage *storage.CorruptError, from, to storage.Offset) storage.Offset {
-	f := &fetcher{survey: g.newSurvey(ctx), limit: unknownIndex}
+	f := &fetcher{survey: g.newSurvey(ctx), limit: rpc.UnknownIndex}
 	_ = f.fill(damage, func(e storage.Entry) error { // it fails only if ctx ends
 		if e.Records == 0 || e.Base+storage.Offset(e.Records) <= from {
 			return nil

@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -137,7 +138,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if req != nil {
-		f.appending, f.refuses, f.broke = false, err != nil, connectionBroke(err)
+		f.appending, f.refuses, f.broke = false, err != nil, rpc.ConnectionBroke(err)
 		if err != nil || !resp.Success {
 			f.closePipelineLocked()
 		}
@@ -150,7 +151,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 		f.heartbeats++
 	}
 	if req != nil && resp.Success {
-		f.matched, f.term = lastOf(req)
+		f.matched, f.term = rpc.LastOf(req)
 		s.witness.note(ServerID(f.id), req.Term, f.matched)
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
 		f.noReaders = resp.NoRetryBackoff
@@ -177,14 +178,6 @@ func (s *followers) refuses(id ServerID) bool {
 	defer s.mu.Unlock()
 	f := s.byServer[hraft.ServerID(id)]
 	return f != nil && f.refuses
-}
-
-// lastOf returns the index and term of the last entry that a request covers.
-func lastOf(req *hraft.AppendEntriesRequest) (index, term uint64) {
-	if n := len(req.Entries); n > 0 {
-		return req.Entries[n-1].Index, req.Entries[n-1].Term
-	}
-	return req.PrevLogEntry, req.PrevLogTerm
 }
 
 // appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds followers.mu.

@@ -5,6 +5,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -26,12 +27,6 @@ import (
 // commit it afterwards. After a restart or a truncation, a log may end before E. A follower of T may lag, and the leader
 // of an earlier term knows nothing of T.
 
-// ledRequest asks a replica where its log ended when it stepped down as the leader of a term.
-type ledRequest struct{ term storage.Term }
-
-// ledResponse answers a ledRequest. last is 0 if the replica cannot vouch for that.
-type ledResponse struct{ last storage.Index }
-
 // ledEnd is the last entry that a run of raft has written as the leader. A restart, a repair that stops raft and an
 // installed snapshot each begin a new run, which knows none.
 type ledEnd struct{ term, index atomic.Uint64 }
@@ -41,36 +36,36 @@ func (e *ledEnd) note(last *hraft.Log) {
 	e.index.Store(last.Index)
 }
 
-// ledHere answers a ledRequest.
-func (g *Group) ledHere(req *ledRequest) (*ledResponse, error) {
+// ledHere answers a rpc.LedRequest.
+func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 	r := g.current()
-	if r == nil || storage.Term(r.led.term.Load()) != req.term {
-		return &ledResponse{}, g.Failed()
+	if r == nil || storage.Term(r.led.term.Load()) != req.Term {
+		return &rpc.LedResponse{}, g.Failed()
 	}
 	// The state is read after the term, so the leadership is over, and before the index, so that is final. Only raft's
 	// main goroutine sets these two states, between its writes.
 	state := r.raft.State()
 	steppedDown := state == hraft.Follower || state == hraft.Candidate
-	end := position{req.term, storage.Index(r.led.index.Load())}
+	end := rpc.Position{Term: req.Term, Index: storage.Index(r.led.index.Load())}
 	intact := endOf(g.cfg.Log) == end && !g.lacks() && g.reported.Load() == 0
 	if !steppedDown || !intact {
-		return &ledResponse{}, g.Failed()
+		return &rpc.LedResponse{}, g.Failed()
 	}
-	return &ledResponse{end.index}, g.Failed()
+	return &rpc.LedResponse{Last: end.Index}, g.Failed()
 }
 
 // askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so. A build that
 // does not know the request refuses it.
-func (s *survey) askFormerLeader(r *run, server ServerID, a *surveyResponse) {
-	g, term := s.group, s.group.cfg.Stable.missing().term
+func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
+	g, term := s.group, s.group.cfg.Stable.ballot.Missing().Term
 	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
-	if !onlyTorn || a.end.term != term || r.vouched.Load() != nil {
+	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
 		return
 	}
 	ctx, cancel := s.limitWait(server)
 	defer cancel()
-	var led ledResponse
-	if g.call(ctx, server, &ledRequest{term}, &led, nil) == nil && led.last > 0 {
-		r.vouched.Store(&position{term, led.last})
+	var led rpc.LedResponse
+	if g.call(ctx, server, &rpc.LedRequest{Term: term}, &led, nil) == nil && led.Last > 0 {
+		r.vouched.Store(&rpc.Position{Term: term, Index: led.Last})
 	}
 }

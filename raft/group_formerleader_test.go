@@ -6,16 +6,17 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
 func TestOnlyAnIntactFormerLeaderVouches(t *testing.T) {
-	for name, change := range map[string]func(*testing.T, *Group, position){
-		"restarted": func(_ *testing.T, g *Group, _ position) { g.restart(g.current()) },
-		"truncated": func(t *testing.T, g *Group, end position) { must(t, g.cfg.Log.TruncateSuffix(end.index)) },
-		"in doubt":  func(t *testing.T, g *Group, _ position) { must(t, g.cfg.Stable.NoteTorn()) },
-		"corrupt": func(_ *testing.T, g *Group, end position) {
-			g.damaged(&storage.CorruptError{FirstIndex: end.index, EndIndex: end.index + 1})
+	for name, change := range map[string]func(*testing.T, *Group, rpc.Position){
+		"restarted": func(_ *testing.T, g *Group, _ rpc.Position) { g.restart(g.current()) },
+		"truncated": func(t *testing.T, g *Group, end rpc.Position) { must(t, g.cfg.Log.TruncateSuffix(end.Index)) },
+		"in doubt":  func(t *testing.T, g *Group, _ rpc.Position) { must(t, g.cfg.Stable.NoteTorn()) },
+		"corrupt": func(_ *testing.T, g *Group, end rpc.Position) {
+			g.damaged(&storage.CorruptError{FirstIndex: end.Index, EndIndex: end.Index + 1})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -27,20 +28,20 @@ func TestOnlyAnIntactFormerLeaderVouches(t *testing.T) {
 			end := endOf(g.cfg.Log)
 			expect := func(who string, g *Group, term storage.Term, want storage.Index) {
 				t.Helper()
-				if got, err := g.ledHere(&ledRequest{term}); err != nil || got.last != want {
+				if got, err := g.ledHere(&rpc.LedRequest{Term: term}); err != nil || got.Last != want {
 					t.Fatalf("%s: got %v, %v, want %d", who, got, err, want)
 				}
 			}
-			expect("still leading", g, end.term, 0)
-			expect("a follower", follower, end.term, 0)
+			expect("still leading", g, end.Term, 0)
+			expect("a follower", follower, end.Term, 0)
 			trio.net.isolate(leader.id(), true)
-			_, err := g.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("3.1"), Term: uint64(end.term) + 1})
+			_, err := g.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("3.1"), Term: uint64(end.Term) + 1})
 			must(t, err)
-			expect("stepped down", g, end.term, end.index)
-			expect("an earlier term", g, end.term-1, 0)
-			expect("a later term", g, end.term+1, 0)
+			expect("stepped down", g, end.Term, end.Index)
+			expect("an earlier term", g, end.Term-1, 0)
+			expect("a later term", g, end.Term+1, 0)
 			change(t, g, end)
-			expect(name, g, end.term, 0)
+			expect(name, g, end.Term, 0)
 			g.halt(g.current()) // no snapshot fits the truncated log
 		})
 	}
@@ -49,17 +50,17 @@ func TestOnlyAnIntactFormerLeaderVouches(t *testing.T) {
 // formerLeader is server 1.1, whose log ends at entry 5 of term 1. The third server is down.
 type formerLeader struct {
 	NoPeers
-	led ledResponse
+	led rpc.LedResponse
 	err error
 }
 
 func (p formerLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
 	if to == "1.1" {
 		switch r := response.(type) {
-		case *surveyResponse:
-			r.end = position{1, 5}
+		case *rpc.SurveyResponse:
+			r.End = rpc.Position{Term: 1, Index: 5}
 			return nil
-		case *ledResponse:
+		case *rpc.LedResponse:
 			*r = p.led
 			return p.err
 		}
@@ -68,18 +69,18 @@ func (p formerLeader) Call(group uint64, to ServerID, request, response any, bod
 }
 
 func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
-	vouches := formerLeader{led: ledResponse{5}}
+	vouches := formerLeader{led: rpc.LedResponse{Last: 5}}
 	for name, tc := range map[string]struct {
 		peers          formerLeader
-		missing        position
+		missing        rpc.Position
 		joining, votes bool
 	}{
-		"it vouches":           {vouches, position{1, unknownIndex}, false, true},
-		"it cannot vouch":      {formerLeader{}, position{1, unknownIndex}, false, false},
-		"an older build":       {formerLeader{err: ErrRefused}, position{1, unknownIndex}, false, false},
-		"torn in another term": {vouches, position{2, unknownIndex}, false, false},
-		"a known end":          {vouches, position{1, 6}, false, false},
-		"a new replica":        {vouches, position{1, unknownIndex}, true, false},
+		"it vouches":           {vouches, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, true},
+		"it cannot vouch":      {formerLeader{}, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, false},
+		"an older build":       {formerLeader{err: ErrRefused}, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, false},
+		"torn in another term": {vouches, rpc.Position{Term: 2, Index: rpc.UnknownIndex}, false, false},
+		"a known end":          {vouches, rpc.Position{Term: 1, Index: 6}, false, false},
+		"a new replica":        {vouches, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
@@ -90,12 +91,12 @@ func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
 			})
 			defer p.Close()
 			g := p.Group()
-			must(t, g.cfg.Stable.recordMissing(tc.missing))
+			must(t, g.cfg.Stable.ballot.RecordMissing(tc.missing))
 			g.compareEnds(g.current())
-			if err := g.mayElect(position{1, 5}); (err == nil) != tc.votes {
+			if err := g.mayElect(rpc.Position{Term: 1, Index: 5}); (err == nil) != tc.votes {
 				t.Errorf("a vote for the former leader: %v", err)
 			}
-			wantErr(t, g.mayElect(position{1, 4}), ErrRefused)
+			wantErr(t, g.mayElect(rpc.Position{Term: 1, Index: 4}), ErrRefused)
 			wantErr(t, g.mayCampaign(), ErrRefused)
 		})
 	}

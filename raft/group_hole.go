@@ -7,50 +7,51 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // hole is a range of corrupt entries, with what the readable entries around it tell about them.
 type hole struct {
 	*storage.CorruptError
-	lowest, highest storage.Term // of its entries
-	last            storage.Term // of its last entry; lowest if that is unknown
-	known           []position   // entries that the log certainly has
+	lowest, highest storage.Term   // of its entries
+	last            storage.Term   // of its last entry; lowest if that is unknown
+	known           []rpc.Position // entries that the log certainly has
 }
 
 // describeHole relies on each term beginning with a no-op entry.
 func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	after := readableFrom(log, damage.EndIndex)
-	h := hole{CorruptError: damage, lowest: readableBefore(log, damage.FirstIndex).term, highest: after.Term}
-	h.last, h.known = h.lowest, []position{{after.Term, after.Index}, endOf(log)}
+	h := hole{CorruptError: damage, lowest: readableBefore(log, damage.FirstIndex).Term, highest: after.Term}
+	h.last, h.known = h.lowest, []rpc.Position{{Term: after.Term, Index: after.Index}, endOf(log)}
 	switch {
 	case hraft.LogType(after.Type) == hraft.LogNoop:
 		h.highest = max(h.lowest, after.Term-1)
 	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration: // Recover begins a term with that
 		h.last = after.Term
 	}
-	if damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start && readableBefore(log, damage.FirstIndex).index+1 == damage.FirstIndex {
+	if damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start && readableBefore(log, damage.FirstIndex).Index+1 == damage.FirstIndex {
 		h.highest = h.lowest
 	}
 	if h.lowest == h.highest {
-		h.known = append(h.known, position{h.lowest, damage.EndIndex - 1})
+		h.known = append(h.known, rpc.Position{Term: h.lowest, Index: damage.EndIndex - 1})
 	}
 	return h
 }
 
 // agreed returns up to which index the log is certainly the same as that of an answer. Committed entries are the same
 // (§5.4.3). Two logs with entries of one term are both, up to there, a prefix of the log of that term's leader (§5.3).
-func (h *hole) agreed(committed storage.Index, a *surveyResponse) storage.Index {
-	upTo, theirs := min(committed, a.committed), []position{a.after, a.end}
-	for _, e := range a.list() {
+func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
+	upTo, theirs := min(committed, a.Committed), []rpc.Position{a.After, a.End}
+	for _, e := range a.List() {
 		if !isLost(e) {
-			theirs = append(theirs, position{e.Term, e.Index})
+			theirs = append(theirs, rpc.Position{Term: e.Term, Index: e.Index})
 		}
 	}
 	for _, p := range h.known {
 		for _, q := range theirs {
-			if p.term == q.term {
-				upTo = max(upTo, min(p.index, q.index))
+			if p.Term == q.Term {
+				upTo = max(upTo, min(p.Index, q.Index))
 			}
 		}
 	}
@@ -71,24 +72,24 @@ func readableFrom(log *storage.Log, i storage.Index) storage.Entry {
 			continue
 		}
 		if end := endOf(log); err != nil {
-			return storage.Entry{Index: end.index, Term: end.term}
+			return storage.Entry{Index: end.Index, Term: end.Term}
 		}
 		return e
 	}
 }
 
 // readableBefore returns the last entry before i whose term the log or a snapshot has; index 0 if there is none.
-func readableBefore(log *storage.Log, i storage.Index) position {
-	found := position{term: 1}
+func readableBefore(log *storage.Log, i storage.Index) rpc.Position {
+	found := rpc.Position{Term: 1}
 	for _, s := range log.Snapshots() {
 		if s.Index < i {
-			found = position{s.Term, s.Index}
+			found = rpc.Position{Term: s.Term, Index: s.Index}
 		}
 	}
-	for i > found.index+1 {
+	for i > found.Index+1 {
 		e, err := log.Header(i - 1)
 		if err == nil {
-			return position{e.Term, e.Index}
+			return rpc.Position{Term: e.Term, Index: e.Index}
 		}
 		damage, ok := errors.AsType[*storage.CorruptError](err)
 		if !ok {

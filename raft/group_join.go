@@ -6,6 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -21,11 +22,11 @@ import (
 
 // noteLeadersEnd is called with each append. The first ones to an empty log ask whether it ends where the leader's does.
 func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
-	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (position{}) || req.Term < g.cfg.Stable.Term() {
+	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (rpc.Position{}) || req.Term < g.cfg.Stable.Term() {
 		return nil
 	}
-	first := g.cfg.Stable.missing() == position{}
-	if err := g.cfg.Stable.recordMissing(position{storage.Term(req.PrevLogTerm), storage.Index(req.PrevLogEntry)}); err != nil {
+	first := g.cfg.Stable.ballot.Missing() == rpc.Position{}
+	if err := g.cfg.Stable.ballot.RecordMissing(rpc.Position{Term: storage.Term(req.PrevLogTerm), Index: storage.Index(req.PrevLogEntry)}); err != nil {
 		g.fail(err)
 		return err
 	}
@@ -37,7 +38,7 @@ func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 
 // awaitsFirstLeader reports whether this replica is new, and does not know yet where the leader's log ends.
 func (g *Group) awaitsFirstLeader() bool {
-	return g.cfg.Joining() && endOf(g.cfg.Log) == position{} && g.cfg.Stable.missing() == position{}
+	return g.cfg.Joining() && endOf(g.cfg.Log) == rpc.Position{} && g.cfg.Stable.ballot.Missing() == rpc.Position{}
 }
 
 // checkFirstLeader returns an error if this replica is new and has no term yet, unless the sender of a request proves
@@ -49,7 +50,7 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	ctx, cancel := context.WithTimeout(g.ctx, surveyTime)
 	defer cancel()
 	var now hraft.AppendEntriesResponse
-	err := g.confirmAt(ctx, ServerID(sender), &readIndexRequest{}, new(ConfirmResponse))
+	err := g.confirmAt(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(ConfirmResponse))
 	if err == nil { // every build answers an append of term 0 with its own term
 		probe := &hraft.AppendEntriesRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
 		err = g.call(ctx, ServerID(sender), probe, &now, nil)

@@ -10,13 +10,14 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // rejoin starts a new replica, and gives it the first of the leader's 100 entries. That entry makes it one of the voters.
 func (c *testGroups) rejoin(t *testing.T, id ServerID, voters []ServerID) *Group {
 	t.Helper()
-	g := c.start(id, joining, func(cfg *GroupConfig) { must(t, cfg.Stable.advanceTerm(5)) }) // as after checkFirstLeader
+	g := c.start(id, joining, func(cfg *GroupConfig) { must(t, cfg.Stable.ballot.AdvanceTerm(5)) }) // as after checkFirstLeader
 	if appendTo(t, g, 5, 100, 5, 100).Success {
 		t.Fatal("an empty log has entry 100")
 	}
@@ -105,7 +106,7 @@ func TestNewReplicasVoteWhenTheyHaveCaughtUp(t *testing.T) {
 		c.reconcile(threeServers, nil)
 	}
 	for _, id := range threeServers[1:] {
-		eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.missing() == position{} })
+		eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.ballot.Missing() == rpc.Position{} })
 	}
 	c.leader().Stop()
 	c.leader()
@@ -120,7 +121,7 @@ func TestLearnerWithoutEntriesGetsNoVote(t *testing.T) {
 		held := make(chan struct{})
 		c.net.mu.Lock()
 		c.net.passed = func(_, _ ServerID, request any) {
-			if r, ok := request.(*hraft.AppendEntriesRequest); ok && !isHeartbeat(r) {
+			if r, ok := request.(*hraft.AppendEntriesRequest); ok && !rpc.IsHeartbeat(r) {
 				<-held
 			}
 		}

@@ -7,17 +7,14 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// maxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far behind, each group
-// needs that much memory on both nodes.
-const maxAppendBytes = 1 << 20
-
-// smallEntryBytes is the size up to which an entry joins a request beyond maxAppendBytes.
+// smallEntryBytes is the size up to which an entry joins a request beyond rpc.MaxAppendBytes.
 const smallEntryBytes = 16 << 10
 
-// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed maxAppendBytes. raft counts only the
+// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed rpc.MaxAppendBytes. raft counts only the
 // remaining ones, and sends the others next. Small entries stay in the same request as the records before them, because a replica with a
 // full disk accepts records only together with an entry that frees space.
 func (t *transport) load(req *hraft.AppendEntriesRequest) error {
@@ -27,7 +24,7 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 		if l.Type == hraft.LogCommand && l.Data == nil {
 			l.Data, err = t.payload(l)
 		}
-		if size += len(l.Data); err == nil && (i == 0 || size <= maxAppendBytes || len(l.Data) <= smallEntryBytes) {
+		if size += len(l.Data); err == nil && (i == 0 || size <= rpc.MaxAppendBytes || len(l.Data) <= smallEntryBytes) {
 			continue
 		}
 		if i == 0 {
@@ -68,7 +65,7 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 		}
 		return nil
 	}
-	if last = min(last, from+maxAppendEntries-1); !inMemory {
+	if last = min(last, from+rpc.MaxAppendEntries-1); !inMemory {
 		err = g.cfg.Log.Scan(from, last, add)
 	}
 	for i := from; inMemory && i <= last && err == nil; i++ {
@@ -84,11 +81,4 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 		return cmp.Or(err, storage.ErrNotFound)
 	}
 	return g.Failed()
-}
-
-func payloadBytes(entries []*hraft.Log) (n int) {
-	for _, l := range entries {
-		n += len(l.Data)
-	}
-	return n
 }

@@ -10,6 +10,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -239,7 +240,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		s.scratch = append(s.scratch, e)
 	}
-	s.written.Add(int64(payloadBytes(logs)))
+	s.written.Add(int64(rpc.PayloadBytes(logs)))
 	if s.beforeWrite != nil {
 		s.beforeWrite(logs)
 	}

@@ -7,6 +7,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -88,7 +89,7 @@ func TestVoidEntries(t *testing.T) {
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, sealed(1, 1, 0, 3)), command(4, 1, sealed(1, 2, 1, 1)),
 		}, []uint32{0, 3, 0, 1}},
 		{"control entries do not count", []*hraft.Log{
-			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, encodeLogStart(1)), command(4, 1, sealed(1, 2, 1, 1)),
+			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, entryfmt.EncodeLogStart(1)), command(4, 1, sealed(1, 2, 1, 1)),
 		}, []uint32{0, 3, 0, 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -251,7 +252,7 @@ func TestStoreLogsRefusesWhatItCannotRead(t *testing.T) {
 	n.open()
 	s := storeFor(t, n)
 	newer := sealed(1, 1, 0, 1)
-	newer[0] = maxEntryVersion + 1
+	newer[0] = entryfmt.MaxEntryVersion + 1
 	wantErr(t, s.StoreLog(command(1, 1, newer)), ErrFormat)
 	if len(n.fatal) != 1 || n.log.Bounds().Last != 0 {
 		t.Fatal("an entry of a newer version was stored, or the group continues")

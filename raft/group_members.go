@@ -9,17 +9,9 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
-
-// Member is one server of a group's configuration.
-type Member struct {
-	Server ServerID
-	Voter  bool // false for a learner, which has the data but no vote
-	// Only the leader knows these: the last entry that the server has acknowledged in this term, and when it last answered.
-	Matched storage.Index
-	Contact time.Time
-}
 
 // Members returns the latest configuration, which may not be committed yet. It returns nil if the group is stopped or waits for a leader.
 // While Repairing, it returns the latest one that can be read.
@@ -169,7 +161,7 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 		case best.Server != "":
 			return best.Server, nil
 		case !unheard || g.ledFor() > g.cfg.HeartbeatTimeout:
-			return "", &PeerError{Group: g.cfg.ID, Server: to, reason: ErrNoPeer}
+			return "", rpc.NewPeerError(g.cfg.ID, to, ErrNoPeer)
 		}
 		select {
 		case <-time.After(leaderRetry):
@@ -225,7 +217,7 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	r := g.current()
 	switch {
 	case g.cfg.noPeers():
-		return &PeerError{Group: g.cfg.ID, reason: ErrNoPeer}
+		return rpc.NewPeerError(g.cfg.ID, "", ErrNoPeer)
 	case r == nil:
 		return ErrClosed
 	}

@@ -1,13 +1,12 @@
 package raft
 
 import (
-	"errors"
-	"os"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
-	"go.etcd.io/bbolt"
 
+	"github.com/tidewire/tidewire/raft/internal/ballots"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -35,10 +34,10 @@ func Recover(log *storage.Log, stable *Stable, server ServerID) error {
 func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
 	b := log.Bounds()
 	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
-	if err := stable.advanceTerm(uint64(term)); err != nil {
+	if err := stable.ballot.AdvanceTerm(uint64(term)); err != nil {
 		return err
 	}
-	if err := stable.clearMissing(); err != nil { // nobody is left who could send what the log has lost
+	if err := stable.ballot.ClearMissing(); err != nil { // nobody is left who could send what the log has lost
 		return err
 	}
 	if command != nil {
@@ -57,7 +56,7 @@ func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []by
 func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
 	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they know.
 	const offsetsPerTerm = 1_000_000
-	if err := stable.advanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
+	if err := stable.ballot.AdvanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
 		return err
 	}
 	if err := Recover(log, stable, server); err != nil {
@@ -68,7 +67,7 @@ func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume 
 	for at := b.End; at < resume; at += maxRecords {
 		free := uint32(min(resume-at, maxRecords))
 		entries = append(entries, storage.Entry{Index: b.Last + 1 + storage.Index(len(entries)), Term: b.LastTerm,
-			Type: uint8(hraft.LogCommand), Records: free, Time: ms, Payload: restoredEntry(at, free, ms, 0, nil)})
+			Type: uint8(hraft.LogCommand), Records: free, Time: ms, Payload: entryfmt.EncodeRestored(at, free, ms, 0, nil)})
 	}
 	return log.Append(entries, b.Last)
 }
@@ -84,52 +83,10 @@ func lastTime(log *storage.Log) int64 {
 	return time.Now().UnixMilli()
 }
 
-// boltStoreBucket is the bucket in which raft-boltdb stores everything except the log.
-var boltStoreBucket = []byte("conf")
-
 // Elected reads a file of terms and votes, of the partitions or of the catalog, and the second copy beside it. No node may have them open.
 // It returns the groups that have had a leader. Their logs hold entries, so if such a log is empty, its entries were lost. Elected changes
 // nothing. It ignores a damaged copy, because the other copy has the same contents.
 //
 // If neither file can be read, it returns the error of the first: that of
 // opening it, for example fs.ErrNotExist, or ErrStable if it is damaged.
-func Elected(path string) (groups map[uint64]bool, err error) {
-	groups = make(map[uint64]bool)
-	err = elected(path, groups)
-	if elected(secondPath(path), groups) == nil {
-		err = nil
-	}
-	return groups, err
-}
-
-func elected(path string, groups map[uint64]bool) error {
-	if _, err := os.Stat(path); err != nil {
-		return err
-	}
-	return callBolt(path, func() error {
-		db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
-		if err != nil {
-			return err
-		}
-		err = db.View(func(tx *bbolt.Tx) error {
-			for _, name := range [][]byte{firstCopies, secondCopies, boltStoreBucket} {
-				bucket := tx.Bucket(name)
-				if bucket == nil {
-					continue
-				}
-				err := bucket.ForEach(func(_, record []byte) error {
-					// The first entry has term 1, and a group has it before its first election.
-					if group, b, err := readBallot(record); err == nil && (b.term > 1 || b.voteTerm > 0) {
-						groups[group] = true
-					}
-					return nil
-				})
-				if err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		return errors.Join(err, db.Close())
-	})
-}
+func Elected(path string) (groups map[uint64]bool, err error) { return ballots.Elected(path) }

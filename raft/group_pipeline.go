@@ -8,6 +8,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	netlink "github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -30,10 +31,10 @@ import (
 type pipeline struct {
 	ctx    context.Context // ends when the pipeline is closed
 	cancel context.CancelFunc
-	lane   appendLane
+	lane   rpc.Lane
 
 	sent    []*sentAppend // oldest first; raft has not got their answers
-	end     position      // the last entry that was sent
+	end     rpc.Position  // the last entry that was sent
 	bytes   int           // payload of sent
 	loading bool          // the last append of sent is not on its way yet
 	awaited bool          // raft waits for the first one; it briefly has two replicators for a server that is added again
@@ -43,7 +44,7 @@ type pipeline struct {
 // sentAppend is an append of a pipeline. It keeps no payload.
 type sentAppend struct {
 	prev, commit uint64
-	await        awaitAnswer
+	await        rpc.AwaitAnswer
 
 	// These are set before await returns without an error.
 	last    hraft.Log
@@ -52,9 +53,6 @@ type sentAppend struct {
 }
 
 const (
-	// nearAppends is the depth of the pipeline to a near follower. With less, the slower follower would always be one
-	// sync behind. With more, it would get many small appends instead of a few large ones.
-	nearAppends = 2
 	// farAppends and pipelineBytes limit the pipeline to a follower that is at least farRoundTrip away.
 	farAppends    = 64
 	pipelineBytes = 16 << 20
@@ -65,19 +63,19 @@ const (
 )
 
 // far reports whether the pipeline is open and the follower is far.
-func (p *pipeline) far() bool { return p != nil && p.lane.roundTrip() >= farRoundTrip }
+func (p *pipeline) far() bool { return p != nil && p.lane.RoundTrip() >= farRoundTrip }
 
 // hasRoom reports whether the pipeline is open and may send another append.
 func (p *pipeline) hasRoom() bool {
-	return p != nil && !p.loading && (len(p.sent) < nearAppends ||
-		p.far() && len(p.sent) < farAppends && p.bytes < pipelineBytes && !p.lane.crowded())
+	return p != nil && !p.loading && (len(p.sent) < rpc.NearAppends ||
+		p.far() && len(p.sent) < farAppends && p.bytes < pipelineBytes && !p.lane.Crowded())
 }
 
 // noteSent records the entries of the newest append.
 func (p *pipeline) noteSent(a *sentAppend, entries []*hraft.Log) {
 	last := entries[len(entries)-1]
-	a.last, a.bytes = hraft.Log{Index: last.Index, Term: last.Term}, payloadBytes(entries)
-	p.end, p.bytes = position{storage.Term(last.Term), storage.Index(last.Index)}, p.bytes+a.bytes
+	a.last, a.bytes = hraft.Log{Index: last.Index, Term: last.Term}, rpc.PayloadBytes(entries)
+	p.end, p.bytes = rpc.Position{Term: storage.Term(last.Term), Index: storage.Index(last.Index)}, p.bytes+a.bytes
 }
 
 // openPipeline starts a pipeline after the last entry that f has accepted, unless f has one.
@@ -91,8 +89,8 @@ func (t *transport) openPipeline(f *follower) {
 	if f.pipeline != nil || s.byServer[f.id] != f || f.matched == 0 {
 		return
 	}
-	if lane := t.group.peers.lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
-		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: position{storage.Term(f.term), storage.Index(f.matched)}}
+	if lane := t.group.peers.Lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
+		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: rpc.Position{Term: storage.Term(f.term), Index: storage.Index(f.matched)}}
 		p.ctx, p.cancel = context.WithCancel(s.ctx)
 		f.pipeline = p
 		t.fillLocked(f)
@@ -148,7 +146,7 @@ func (t *transport) quorumRoundTrip() time.Duration {
 	for id, f := range t.followers.byServer {
 		if f.pipeline != nil && len(f.pipeline.sent) < farAppends && !t.group.isLearner(ServerID(id)) &&
 			(f.pipeline.far() || time.Since(f.current) < currentFor) { // a near follower that lags does not help
-			times = append(times, f.pipeline.lane.roundTrip())
+			times = append(times, f.pipeline.lane.RoundTrip())
 		}
 	}
 	slices.Sort(times)
@@ -162,7 +160,7 @@ func (t *transport) quorumRoundTrip() time.Duration {
 // leader's disk.
 func mayGoEarly(logs []*hraft.Log) bool {
 	return !slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type != hraft.LogCommand }) &&
-		len(logs) <= maxAppendEntries && (len(logs) == 1 || payloadBytes(logs) <= maxAppendBytes)
+		len(logs) <= rpc.MaxAppendEntries && (len(logs) == 1 || rpc.PayloadBytes(logs) <= rpc.MaxAppendBytes)
 }
 
 // fill lets the pipelines send that have not reached entry last, and reports whether any follower is far. writing are the
@@ -173,7 +171,7 @@ func (t *transport) fill(writing []*hraft.Log, last uint64) (far bool) {
 	defer s.mu.Unlock()
 	s.writing = writing
 	for _, f := range s.byServer {
-		if f.pipeline != nil && uint64(f.pipeline.end.index) < last {
+		if f.pipeline != nil && uint64(f.pipeline.end.Index) < last {
 			t.fillLocked(f)
 		}
 		far = far || f.pipeline.far()
@@ -187,23 +185,23 @@ func (t *transport) fillLocked(f *follower) {
 	if !p.hasRoom() || p.ctx.Err() != nil || g.Failed() != nil {
 		return
 	}
-	early := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.index)+1 &&
+	early := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.Index)+1 &&
 		!g.isLearner(ServerID(f.id))
-	if !early && p.end.index >= g.cfg.Log.Bounds().Last {
+	if !early && p.end.Index >= g.cfg.Log.Bounds().Last {
 		return
 	}
 	req := t.appendAfter(f, s.term, uint64(g.commitIndex()))
-	req.PrevLogEntry, req.PrevLogTerm = uint64(p.end.index), uint64(p.end.term)
+	req.PrevLogEntry, req.PrevLogTerm = uint64(p.end.Index), uint64(p.end.Term)
 	a := &sentAppend{prev: req.PrevLogEntry, commit: req.LeaderCommitIndex}
 	p.sent, f.sentCommit = append(p.sent, a), max(f.sentCommit, min(a.commit, f.matched))
 	if early {
 		req.Entries, a.current = s.writing, time.Now()
-		if a.await = p.lane.trySend(&req); a.await != nil {
+		if a.await = p.lane.TrySend(&req); a.await != nil {
 			p.noteSent(a, req.Entries)
 			return
 		}
 	}
-	size, sent := p.size, make(chan awaitAnswer, 1)
+	size, sent := p.size, make(chan rpc.AwaitAnswer, 1)
 	p.loading = true
 	a.await = func(ctx context.Context, resp *hraft.AppendEntriesResponse) error { return (<-sent)(ctx, resp) }
 	s.calls.Go(func() { sent <- t.loadAndSend(f, p, a, &req, size) })
@@ -211,26 +209,26 @@ func (t *transport) fillLocked(f *follower) {
 
 // loadAndSend sends an append that has to wait for the disk, the throttle or the connection, and then continues with the
 // next one. If req has no entries, it gets about size bytes from the log. After an error, the pipeline sends no more.
-func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int) awaitAnswer {
+func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int) rpc.AwaitAnswer {
 	g := t.group
 	if len(req.Entries) == 0 {
 		now, end := time.Now(), g.cfg.Log.Bounds().Last
 		if err := g.loadNext(req, end, size); err != nil {
-			return answerWith(nil, err)
+			return rpc.AnswerWith(nil, err)
 		}
-		if last, _ := lastOf(req); last == uint64(end) {
+		if last, _ := rpc.LastOf(req); last == uint64(end) {
 			a.current = now
 		}
 	}
-	if err := t.slowDown(p.ctx, f, payloadBytes(req.Entries)); err != nil {
-		return answerWith(nil, err)
+	if err := t.slowDown(p.ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
+		return rpc.AnswerWith(nil, err)
 	}
 	t.followers.mu.Lock()
 	p.noteSent(a, req.Entries)
 	t.followers.mu.Unlock()
 	await, err := t.sendLoaded(f, p, req)
 	if err != nil {
-		return answerWith(nil, err)
+		return rpc.AnswerWith(nil, err)
 	}
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
@@ -240,13 +238,13 @@ func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hr
 }
 
 // sendLoaded returns once req is certain to arrive before the next append.
-func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (awaitAnswer, error) {
+func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
 	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
 		var resp hraft.AppendEntriesResponse
 		err := t.sendOutline(p.ctx, f, req, &resp)
-		return answerWith(&resp, nil), err
+		return rpc.AnswerWith(&resp, nil), err
 	}
-	return p.lane.send(p.ctx, req)
+	return p.lane.Send(p.ctx, req)
 }
 
 // answerFromPipeline reports whether f has accepted an append of its pipeline that begins as req does. It then changes
@@ -267,11 +265,11 @@ func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequ
 	s.mu.Lock()
 	if p.awaited = false; err != nil || !resp.Success {
 		f.closePipelineLocked()
-		f.appending, f.broke = false, connectionBroke(err)
+		f.appending, f.broke = false, rpc.ConnectionBroke(err)
 		return false
 	}
 	req.Entries, req.LeaderCommitIndex = append(req.Entries[:0], &a.last), a.commit
-	p.sent, p.bytes, p.size = slices.Delete(p.sent, 0, 1), p.bytes-a.bytes, min(p.size+a.bytes, maxAppendBytes)
+	p.sent, p.bytes, p.size = slices.Delete(p.sent, 0, 1), p.bytes-a.bytes, min(p.size+a.bytes, rpc.MaxAppendBytes)
 	if !a.current.IsZero() {
 		f.current = a.current
 	}

@@ -9,6 +9,8 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/mux"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -125,7 +127,7 @@ func TestAPipelineLoadsNothingAfterItsTerm(t *testing.T) {
 	successor.PrevLogTerm = 1
 	_, err := g.Deliver(successor)
 	must(t, err)
-	wantErr(t, g.loadNext(&hraft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2}, 3, maxAppendBytes), ErrNotLeader)
+	wantErr(t, g.loadNext(&hraft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2}, 3, rpc.MaxAppendBytes), ErrNotLeader)
 }
 
 // An older build refuses to hear of a data connection, and gets the entries on the control connection.
@@ -135,7 +137,7 @@ func TestAnOlderBuildGetsOneConnection(t *testing.T) {
 		w.refuseRoles = true
 		w.mu.Unlock()
 		w.net.cut("1.1")
-		pass(redialLimit)
+		pass(mux.RedialLimit)
 		for range 3 {
 			w.publish("1.1")
 		}

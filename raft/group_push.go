@@ -5,6 +5,9 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/mux"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // hashicorp/raft tells followers that an entry is committed only with the next entry, or after CommitTimeout. Readers on the followers
@@ -18,7 +21,7 @@ import (
 
 const (
 	// pushEvery is how long a follower without readers may wait for a commit: in a pause, or for a write.
-	pushEvery = gatherTime
+	pushEvery = mux.GatherTime
 	// readersFor is how long a follower counts as one with readers after a reader last waited. A reader that keeps up does not wait while
 	// it gets records.
 	readersFor = time.Second
@@ -41,11 +44,11 @@ func (g *Group) push() {
 func (t *transport) push() {
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
-	t.pushLocked(sendGathered)
+	t.pushLocked(rpc.SendGathered)
 }
 
 // pushLocked is push. unhurried says how it sends to followers without readers.
-func (t *transport) pushLocked(unhurried sendMode) {
+func (t *transport) pushLocked(unhurried rpc.SendMode) {
 	s := &t.followers
 	if len(s.byServer) == 0 {
 		return
@@ -56,7 +59,7 @@ func (t *transport) pushLocked(unhurried sendMode) {
 		if f.appending && !f.pipeline.far() || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
 			continue
 		}
-		mode := sendWithoutBlocking
+		mode := rpc.SendWithoutBlocking
 		if f.noReaders {
 			now := time.Now()
 			if now.Before(f.pauseEnd) {
@@ -88,7 +91,7 @@ func (t *transport) pushAtLocked(at time.Time) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.late.runs = false
-		t.pushLocked(sendWithoutBlocking)
+		t.pushLocked(rpc.SendWithoutBlocking)
 	})
 }
 
@@ -123,7 +126,7 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	case err != nil:
 	case resp.Success:
 		f.knownCommit, f.contact = max(f.knownCommit, req.LeaderCommitIndex), time.Now()
-		t.pushLocked(sendGathered)
+		t.pushLocked(rpc.SendGathered)
 	default:
 		f.matched = 0 // the follower has lost that entry; raft will notice it with its next append
 	}

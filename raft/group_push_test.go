@@ -1,15 +1,12 @@
 package raft
 
 import (
-	"bytes"
-	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	hraft "github.com/hashicorp/raft"
-
+	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -79,7 +76,7 @@ func TestALostPushIsRepeated(t *testing.T) {
 	watchTrio(t, seldom, func(t *testing.T, w *watchedTrio) {
 		w.mu.Lock()
 		w.alter = func(corr uint32, kind *uint8) {
-			if corr == noAnswer {
+			if corr == mux.NoAnswer {
 				*kind = unknownKind
 			}
 		}
@@ -93,24 +90,6 @@ func TestALostPushIsRepeated(t *testing.T) {
 			t.Errorf("the high watermark is %d", high)
 		}
 	})
-}
-
-// raft's main goroutine sends appends itself. A node that has stopped reading must not block it.
-func TestANodeThatDoesNotReadBlocksNoSender(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer l.Close()
-	conn, err := net.Dial("tcp", l.Addr().String())
-	must(t, err)
-	s := newSession(t.Context(), conn, "2.1", new(peerActivity))
-	defer s.end()
-	entry := &hraft.Log{Index: 1, Term: 1, Data: bytes.Repeat([]byte{7}, roomBytes/2)}
-	for range 64 << 20 / len(entry.Data) { // more than the buffers of a socket hold
-		m, err := encodeRequest(1, &hraft.AppendEntriesRequest{Term: 1, Entries: []*hraft.Log{entry}}, nil)
-		must(t, err)
-		s.heard.Store(time.Now().UnixNano())
-		must(t, s.send(m, noAnswer, sendWithoutBlocking)) // a write that blocks ends when the connection is lost
-	}
 }
 
 // A push to a follower without readers leaves with the next write to its node, or after pushEvery.

@@ -16,9 +16,6 @@ import (
 // A probe counts only for the reads that began before it was sent. A follower has at most one probe outstanding, and
 // all reads that arrive meanwhile share the next one. A probe always crosses the network, also in a resting group.
 
-// readIndexRequest asks the leader for a read index. The answer is a ConfirmResponse.
-type readIndexRequest struct{}
-
 // readIndex returns an index up to which the log has everything that was acknowledged before the call. It works only on
 // the leader, which has then applied that much.
 func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
@@ -32,14 +29,14 @@ func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
 	if r == nil {
 		return 0, ErrClosed
 	}
-	commit, term := storage.Index(r.raft.CommitIndex()), uint64(barrier.term)
+	commit, term := storage.Index(r.raft.CommitIndex()), uint64(barrier.Term)
 	if !leads || r.raft.State() != hraft.Leader || r.raft.CurrentTerm() != term {
 		return 0, g.notLeader()
 	}
 	if err := r.awaitMajority(ctx, term); err != nil {
 		return 0, err
 	}
-	if commit > barrier.index {
+	if commit > barrier.Index {
 		if err := g.waitApplied(ctx, commit, never); err != nil {
 			return 0, err
 		}

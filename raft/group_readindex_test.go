@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // read calls Confirm in the background, and waits until it blocks.
@@ -105,7 +107,7 @@ func TestReadWithALeaderOfAnOlderVersion(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		w.mu.Lock()
 		w.alter = func(_ uint32, kind *uint8) {
-			if *kind == kindReadIndex {
+			if *kind == rpc.KindReadIndex {
 				*kind = unknownKind
 			}
 		}

@@ -5,17 +5,11 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// sizedRecordsRequest is a RecordsRequest that says about how large the answer may be.
-type sizedRecordsRequest struct {
-	RecordsRequest
-	bytes int // at most maxRecordsBytes
-}
-
 const (
-	maxRecordsBytes = 8 << 20
 	// fetchAttempts is how often a replica may refuse a request for records before the follower gives up.
 	fetchAttempts = 5
 	fetchPause    = 200 * time.Millisecond
@@ -28,7 +22,7 @@ type recordCopy struct {
 	group   *Group
 	server  ServerID
 	at, end storage.Offset
-	bytes   int // for the next answer; 0 if the server knows no sizedRecordsRequest
+	bytes   int // for the next answer; 0 if the server knows no rpc.SizedRecordsRequest
 }
 
 func (g *Group) copyRecords(server ServerID, from, to storage.Offset) *recordCopy {
@@ -50,7 +44,7 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 		case err != nil:
 			return err
 		case a.Next <= c.at:
-			return malformed("message", "records up to offset %d after a request from %d", a.Next, c.at)
+			return rpc.Malformed("message", "records up to offset %d after a request from %d", a.Next, c.at)
 		}
 		if err := add(a.Entries); err != nil {
 			return err
@@ -63,7 +57,7 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
 	req, began := RecordsRequest{From: c.at, To: c.end}, time.Now()
 	if c.bytes > 0 {
-		err = c.group.call(ctx, c.server, &sizedRecordsRequest{req, c.bytes}, &a, nil)
+		err = c.group.call(ctx, c.server, &rpc.SizedRecordsRequest{RecordsRequest: req, Bytes: c.bytes}, &a, nil)
 		if c.resize(time.Since(began), err); !errors.Is(err, ErrRefused) {
 			return a, err
 		}
@@ -77,13 +71,13 @@ func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
 // resize chooses the size of the next answer.
 func (c *recordCopy) resize(took time.Duration, err error) {
 	var roundTrip time.Duration
-	if lane := c.group.peers.lane(c.group.cfg.ID, c.server); lane != nil {
-		roundTrip = lane.roundTrip()
+	if lane := c.group.peers.Lane(c.group.cfg.ID, c.server); lane != nil {
+		roundTrip = lane.RoundTrip()
 	}
 	switch {
 	case err != nil || took > max(time.Second, 16*roundTrip):
 		c.bytes = max(c.bytes/2, firstAppendBytes)
 	case took < 6*roundTrip || took < time.Second/4 && c.bytes < recordsBytes:
-		c.bytes = min(2*c.bytes, maxRecordsBytes)
+		c.bytes = min(2*c.bytes, rpc.MaxRecordsBytes)
 	}
 }

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -10,6 +9,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -17,34 +17,12 @@ import (
 // newest snapshot, and the follower fetches the records in between by offset. Offsets are the same on every replica, however much each has
 // removed. The follower gets only what is left of the records, and no entry for each of the removed ones.
 
-// InstallRecordsRequest is an install of a snapshot by a leader with settled records.
-type InstallRecordsRequest struct {
-	*hraft.InstallSnapshotRequest
-	LogStart storage.Offset // first offset that the leader can send
-	// Since is a time, Unix milliseconds. The leader may have removed records of deletions that are older. A follower whose last record is
-	// older does not know of these deletions, so it keeps none of its records.
-	Since int64
-}
-
 // lastTime returns the time of the last record, if the group is that of a partition.
 func (g *Group) lastTime() int64 {
 	if m, ok := g.cfg.Machine.(recordMachine); ok {
 		return m.LastTime()
 	}
 	return 0
-}
-
-// RecordsRequest asks a replica for its records with offsets of [From, To). Everything below To is committed.
-type RecordsRequest struct{ From, To storage.Offset }
-
-// RecordsResponse answers a RecordsRequest. Entries has the entries that hold the next records, one after the other:
-//
-//	Index u64 | Term u64 | Type u8 | Records u32 | Base u64 | Time i64 | Length u32 | Payload
-//
-// An entry without payload stands for records that are lost on all replicas.
-type RecordsResponse struct {
-	Next    storage.Offset // where the next request begins; To if nothing is left
-	Entries []byte
 }
 
 // recordsBytes is about how many bytes one answer carries, but at least one entry.
@@ -65,7 +43,7 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 			}
 			if to := g.cfg.GoodCopy(r.From, min(damage.End, r.To, r.From+maxRecords)); to > r.From {
 				lost := storage.Entry{Index: damage.FirstIndex, Base: r.From, Records: uint32(to - r.From)}
-				return &RecordsResponse{Next: to, Entries: appendEntry(nil, lost)}, nil
+				return &RecordsResponse{Next: to, Entries: rpc.AppendEntry(nil, lost)}, nil
 			}
 			g.damaged(err) // a replica with a good copy can lead instead
 		}
@@ -74,7 +52,7 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 	a := &RecordsResponse{Next: r.To}
 	for len(entries) > 0 && err == nil { // the next request reports an error
 		for _, e := range entries {
-			a.Entries = appendEntry(a.Entries, e)
+			a.Entries = rpc.AppendEntry(a.Entries, e)
 		}
 		if a.Next = reader.Position(); len(a.Entries) >= bytes*3/4 {
 			break
@@ -96,32 +74,6 @@ func (g *Group) serveRecords(ctx context.Context, r *RecordsRequest, bytes int) 
 	return a, g.slowDownAnswer(ctx, len(a.Entries))
 }
 
-// appendEntry appends an entry as in a RecordsResponse.
-func appendEntry(b []byte, e storage.Entry) []byte {
-	b = appendUint64s(b, uint64(e.Index), uint64(e.Term))
-	b = append(b, e.Type)
-	b = binary.LittleEndian.AppendUint32(b, e.Records)
-	b = appendUint64s(b, uint64(e.Base), uint64(e.Time))
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Payload)))
-	return append(b, e.Payload...)
-}
-
-// eachEntry calls add for each entry in b. The payload aliases b.
-func eachEntry(b []byte, add func(storage.Entry) error) error {
-	d := unpacker{b: b}
-	for len(d.b) > 0 {
-		e := storage.Entry{Index: storage.Index(d.u64()), Term: storage.Term(d.u64()), Type: d.u8(), Records: d.u32(),
-			Base: storage.Offset(d.u64()), Time: int64(d.u64())}
-		if e.Payload = d.take(uint64(d.u32())); d.bad {
-			return malformed("message", "records are cut short")
-		}
-		if err := add(e); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as usual. Only then does it
 // shut down raft and replace the log, as Install does.
 //
@@ -141,7 +93,7 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 		return nil, ErrClosed
 	}
 	for !g.importing.TryLock() {
-		if senderOf(ctx) == "" || !sleep(ctx, fetchPause) {
+		if rpc.SenderOf(ctx) == "" || !sleep(ctx, fetchPause) {
 			return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
 		}
 	}
@@ -159,7 +111,7 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
 	}
 	defer im.Discard()
-	ctx, cancel := context.WithCancel(beyondConnection(ctx))
+	ctx, cancel := context.WithCancel(rpc.BeyondConnection(ctx))
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
 	g.logger.Info("fetching records that the leader cannot send as entries", zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
@@ -193,10 +145,10 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 		if s := g.seeding.Load(); s != nil {
 			s.appended.Add(bytes)
 		}
-		return eachEntry(entries, im.Add)
+		return rpc.EachEntry(entries, im.Add)
 	}
 	err := g.copyRecords(leader, im.From(), end).each(ctx, add, func(err error) bool {
-		if !connectionBroke(err) || !g.peers.transient(err) {
+		if !rpc.ConnectionBroke(err) || !g.peers.Transient(err) {
 			refusals++
 		}
 		return refusals < fetchAttempts && g.Term() <= term

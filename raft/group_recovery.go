@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -123,7 +124,7 @@ func (g *Group) firstHole() (*storage.CorruptError, error) {
 
 // closeHole tries the five ways, and reports whether one has changed something.
 func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err error) {
-	g, f := s.group, &fetcher{survey: s, limit: unknownIndex}
+	g, f := s.group, &fetcher{survey: s, limit: rpc.UnknownIndex}
 	log := g.logger.With(zap.String("entries", fmt.Sprintf("[%d, %d)", damage.FirstIndex, damage.EndIndex)),
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
 	if g.cfg.Full() { // there is no room to rewrite the segment
@@ -148,7 +149,7 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 		}
 	}
 	for _, id := range s.answered() {
-		if s.answers[id].applied+1 >= damage.EndIndex {
+		if s.answers[id].Applied+1 >= damage.EndIndex {
 			f.unsure = true // its state is better than one without the entries
 			if taken, err := s.takeSnapshot(id, damage); taken || err != nil {
 				return taken, err
@@ -159,7 +160,7 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	case f.unsure:
 		return false, nil
 	case f.confirmed: // another replica has decided
-	case !s.askAll(surveyRequest{from: from, to: from + 1}, func(ServerID, *surveyResponse) bool { return false }):
+	case !s.askAll(rpc.SurveyRequest{From: from, To: from + 1}, func(ServerID, *rpc.SurveyResponse) bool { return false }):
 		return false, nil
 	case s.neverAcknowledged(from):
 		log.Info("the replica truncates its log before corrupt entries that were never acknowledged")
@@ -174,7 +175,7 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 // more, and so keeps the good entries after the hole.
 func (s *survey) snapshotWithin(damage *storage.CorruptError) *snapshotBlob {
 	for _, id := range s.answered() {
-		if s.group.cfg.Compact && s.answers[id].applied+1 >= damage.EndIndex {
+		if s.group.cfg.Compact && s.answers[id].Applied+1 >= damage.EndIndex {
 			// A survey of its own leaves the answers of this one as they are.
 			_, blob, _ := s.group.newSurvey(s.ctx).askSnapshot(id, damage.EndIndex-1)
 			if blob != nil && s.group.holds(blob.index, blob.term) {
@@ -189,20 +190,20 @@ func (s *survey) snapshotWithin(damage *storage.CorruptError) *snapshotBlob {
 // offset, to the end of this one.
 func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.Offset) bool {
 	end := endOf(s.group.cfg.Log)
-	for from <= end.index {
-		a := s.ask(server, surveyRequest{from: from, to: end.index + 1})
+	for from <= end.Index {
+		a := s.ask(server, rpc.SurveyRequest{From: from, To: end.Index + 1})
 		switch {
-		case a == nil || a.end.below(end):
+		case a == nil || a.End.Below(end):
 			return false
-		case from > a.end.index:
+		case from > a.End.Index:
 			return true
-		case from >= a.first && (len(a.Entries) == 0 || isLost(a.list()[0])):
+		case from >= a.First && (len(a.Entries) == 0 || isLost(a.List()[0])):
 			return false
-		case from < a.first && !hasVote(a.members, server) && !a.leads: // a learner never sends its snapshot
+		case from < a.First && !hasVote(a.Members, server) && !a.Leads: // a learner never sends its snapshot
 			return false
-		case from < a.first:
-			to := min(a.settled, s.group.cfg.Log.Bounds().End)
-			if _, err := s.group.recordsOf(s.ctx, server, max(offset, a.start), to, func(storage.Entry) {}); err != nil {
+		case from < a.First:
+			to := min(a.Settled, s.group.cfg.Log.Bounds().End)
+			if _, err := s.group.recordsOf(s.ctx, server, max(offset, a.Start), to, func(storage.Entry) {}); err != nil {
 				return false
 			}
 		}
@@ -220,7 +221,7 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 	}
 	h := describeHole(g.cfg.Log, damage)
 	if agreed := h.agreed(g.committed(), a); agreed < blob.index && !g.holds(blob.index, blob.term) {
-		if err := s.copyLog(server, a.end.term, max(agreed, g.committed())+1, blob.index); err != nil {
+		if err := s.copyLog(server, a.End.Term, max(agreed, g.committed())+1, blob.index); err != nil {
 			return false, err
 		}
 		if g.committed() < blob.index && !g.holds(blob.index, blob.term) {
@@ -233,12 +234,12 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 }
 
 // askSnapshot returns a snapshot of a server that includes an entry, or nil.
-func (s *survey) askSnapshot(server ServerID, i storage.Index) (*surveyResponse, *snapshotBlob, error) {
-	a := s.ask(server, surveyRequest{from: i + 1, to: i + 1, snapshot: true})
-	if a == nil || len(a.snapshot) == 0 {
+func (s *survey) askSnapshot(server ServerID, i storage.Index) (*rpc.SurveyResponse, *snapshotBlob, error) {
+	a := s.ask(server, rpc.SurveyRequest{From: i + 1, To: i + 1, Snapshot: true})
+	if a == nil || len(a.Snapshot) == 0 {
 		return nil, nil, nil
 	}
-	blob, err := decodeSnapshot(a.snapshot)
+	blob, err := decodeSnapshot(a.Snapshot)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -253,7 +254,7 @@ func (g *Group) saveSnapshot(blob *snapshotBlob) error {
 // a majority can have synced it, or it is only in last writes that a power cut has torn. All have answered about it.
 func (s *survey) neverAcknowledged(i storage.Index) bool {
 	g := s.group
-	if g.committed() >= i || s.some(func(a *surveyResponse) bool { return a.committed >= i }) {
+	if g.committed() >= i || s.some(func(a *rpc.SurveyResponse) bool { return a.Committed >= i }) {
 		return false
 	}
 	// The only replica of a partition cuts a torn write off (storage.Config.KeepTorn), so its holes were synced.
@@ -262,10 +263,10 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	synced, voters, mayHave := !g.torn() || onlyReplica, 0, 0
 	for _, m := range s.newestMembers() {
 		a := s.answers[m.Server] // nil for this server, and for one whose disk is lost
-		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.list()[0]))
-		synced = synced || corrupt && !a.torn
+		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.List()[0]))
+		synced = synced || corrupt && !a.Torn
 		if m.Voter {
-			if voters++; a == nil || a.doubt || corrupt {
+			if voters++; a == nil || a.Doubt || corrupt {
 				mayHave++
 			}
 		}
@@ -275,10 +276,10 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 
 // truncate removes the entries from one on, and corrupt ones directly before it. The replica is then in doubt.
 func (g *Group) truncate(from storage.Index) error {
-	if err := g.cfg.Stable.recordMissing(endOf(g.cfg.Log)); err != nil {
+	if err := g.cfg.Stable.ballot.RecordMissing(endOf(g.cfg.Log)); err != nil {
 		return err
 	}
-	from = readableBefore(g.cfg.Log, from).index + 1
+	from = readableBefore(g.cfg.Log, from).Index + 1
 	if err := g.cfg.Log.Rewind(from); err != nil {
 		return fmt.Errorf("raft: truncating the log of group %d: %w", g.cfg.ID, err)
 	}

@@ -8,19 +8,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
-
-// EntriesRequest asks a replica for its entries [From, To), as far as they are committed.
-type EntriesRequest struct{ From, To storage.Index }
-
-// EntriesResponse answers an EntriesRequest.
-type EntriesResponse struct {
-	// Next is the entry after the last one in Entries. Without Entries, the replica does not have the entries before Next: they are damaged
-	// there too, or were deleted. If Next is From, the replica may get them later.
-	Next    storage.Index
-	Entries []byte // as in a RecordsResponse
-}
 
 var errEnough = errors.New("raft: the answer is full")
 
@@ -35,7 +25,7 @@ func (g *Group) entriesHere(r *EntriesRequest, last storage.Index) (*EntriesResp
 		if len(a.Entries) > 0 && len(a.Entries)+len(e.Payload) > recordsBytes {
 			return errEnough
 		}
-		a.Entries, a.Next = appendEntry(a.Entries, e), e.Index+1
+		a.Entries, a.Next = rpc.AppendEntry(a.Entries, e), e.Index+1
 		return nil
 	})
 	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
@@ -86,7 +76,7 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
 	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 {
 		// closeHoles may be waiting at an earlier hole. Only it decides that these entries are lost.
-		f.limit, f.unsure = unknownIndex, true
+		f.limit, f.unsure = rpc.UnknownIndex, true
 	}
 	var done Repaired
 	var err error
@@ -97,7 +87,7 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 			g.fail(err)
 		}
 	}
-	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled && f.limit != unknownIndex
+	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled && f.limit != rpc.UnknownIndex
 	if done.Lost {
 		for _, c := range done.Left {
 			g.logs.lost.add(c.FirstIndex, c.EndIndex)
@@ -137,7 +127,7 @@ func between(whole *storage.CorruptError, parts []*storage.CorruptError) (rest [
 //
 // Errors: that of the last replica that was asked; ErrNoPeer if there is none.
 func (g *Group) Records(ctx context.Context, from, to storage.Offset) (entries []storage.Entry, err error) {
-	err = &PeerError{Group: g.cfg.ID, reason: ErrNoPeer}
+	err = rpc.NewPeerError(g.cfg.ID, "", ErrNoPeer)
 	for {
 		before := from
 		for _, m := range g.Members() {
@@ -164,8 +154,8 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 	c := g.copyRecords(server, from, to)
 	err := c.each(ctx, func(entries []byte) error {
 		progress = time.Now()
-		return eachEntry(entries, func(e storage.Entry) error { add(e); return nil })
-	}, func(err error) bool { return connectionBroke(err) && time.Since(progress) < surveyTime })
+		return rpc.EachEntry(entries, func(e storage.Entry) error { add(e); return nil })
+	}, func(err error) bool { return rpc.ConnectionBroke(err) && time.Since(progress) < surveyTime })
 	return c.at, err
 }
 

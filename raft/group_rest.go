@@ -7,6 +7,8 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // An idle group rests: the connection between two nodes stands in for the heartbeats between their replicas. A rest is one request of the
@@ -25,24 +27,13 @@ import (
 const (
 	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to rest.
 	restAfter = 5
-	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up to restBeat.
+	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up to mux.RestBeat.
 	restLease = 3 * time.Second
 )
 
-// restRequest asks a follower to rest if it has the leader's whole log, and knows that it is committed.
-type restRequest struct {
-	hraft.RPCHeader
-	term, last uint64
-}
-
-// heartbeat returns a heartbeat of the leader that asked for the rest.
-func (r *restRequest) heartbeat() *hraft.AppendEntriesRequest {
-	return &hraft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.term}
-}
-
 // leaderRest is the rest of one follower, on the leader.
 type leaderRest struct {
-	restCall
+	rpc.RestCall
 	wake    func()      // sends the last heartbeat
 	release func() bool // keeps the end of the leadership from calling wake
 }
@@ -50,11 +41,11 @@ type leaderRest struct {
 // answerAtRest answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
 func (t *transport) answerAtRest(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
 	rest := t.restOf(ctx, f, req)
-	if rest == nil || !isHeartbeat(req) && !rest.alive() {
+	if rest == nil || !rpc.IsHeartbeat(req) && !rest.Alive() {
 		return false
 	}
-	if isHeartbeat(req) {
-		if !rest.awaitBeat(ctx) {
+	if rpc.IsHeartbeat(req) {
+		if !rest.AwaitBeat(ctx) {
 			t.endRest(f)
 			return false
 		}
@@ -79,14 +70,14 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 	switch {
 	case f.heartbeats < restAfter || f.knownCommit != last || g.Failed() != nil:
 		f.endRestLocked()
-	case !isHeartbeat(req) && req.PrevLogEntry != last:
+	case !rpc.IsHeartbeat(req) && req.PrevLogEntry != last:
 		return nil
-	case f.rest == nil && isHeartbeat(req):
-		ask := &restRequest{RPCHeader: req.RPCHeader, term: req.Term, last: last}
-		if call := g.peers.rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
+	case f.rest == nil && rpc.IsHeartbeat(req):
+		ask := &rpc.RestRequest{RPCHeader: req.RPCHeader, Term: req.Term, Last: last}
+		if call := g.peers.Rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
-			wake := func() { g.peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat(), sendWithoutBlocking) }
-			f.rest = &leaderRest{restCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
+			wake := func() { g.peers.Tell(g.cfg.ID, ServerID(f.id), ask.Heartbeat(), rpc.SendWithoutBlocking) }
+			f.rest = &leaderRest{RestCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
 		}
 	}
 	return f.rest
@@ -127,7 +118,7 @@ type followerRest struct {
 
 // beginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then calls ended when the
 // rest ends, at the latest with conn. It does not block, so that a connection can call it before it reads the next request.
-func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) bool {
+func (g *Group) beginRest(conn context.Context, req *rpc.RestRequest, ended func()) bool {
 	r := g.current()
 	if r == nil || !r.trans.rest.mu.TryLock() {
 		return false
@@ -145,7 +136,7 @@ func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) 
 	wake := func() {
 		release()
 		// Without this heartbeat, raft would find that it has not heard from its leader for long, and would start an election at once.
-		_, _ = t.handOver(req.heartbeat()) // fails only if raft stops
+		_, _ = t.handOver(req.Heartbeat()) // fails only if raft stops
 		r.setTimers(func(s *timers) { s.resting = false })
 		ended()
 	}
@@ -155,10 +146,10 @@ func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) 
 }
 
 // follows reports whether this replica follows the sender of req, and has its log and its commit index.
-func (r *run) follows(req *restRequest) bool {
+func (r *run) follows(req *rpc.RestRequest) bool {
 	_, leader := r.raft.LeaderWithID()
-	return r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.term &&
-		r.raft.LastIndex() == req.last && r.raft.CommitIndex() == req.last
+	return r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.Term &&
+		r.raft.LastIndex() == req.Last && r.raft.CommitIndex() == req.Last
 }
 
 // rests reports whether this replica rests as a follower.

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/mux"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -100,7 +102,7 @@ func TestARestingLeaderNoticesThatItIsCutOff(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		w.rest("1.1")
 		w.silence("1.1")
-		pass(aliveFor + watchedTimeout + pingAfter)
+		pass(mux.AliveFor + watchedTimeout + mux.PingAfter)
 		if w.replicas["1.1"].IsLeader() {
 			t.Fatal("it still leads")
 		}
@@ -168,7 +170,7 @@ func TestFollowersThatCannotRest(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		w.mu.Lock()
 		w.alter = func(_ uint32, kind *uint8) {
-			if *kind == kindRest {
+			if *kind == rpc.KindRest {
 				*kind = unknownKind
 			}
 		}
@@ -188,7 +190,7 @@ func TestARestingLeaderHasHeardOfAMajorityLately(t *testing.T) {
 		for range 50 {
 			pass(100 * time.Millisecond)
 			m := w.replicas["1.1"].Group().Members()
-			if age := min(time.Since(m[1].Contact), time.Since(m[2].Contact)); age > restBeat/2 {
+			if age := min(time.Since(m[1].Contact), time.Since(m[2].Contact)); age > mux.RestBeat/2 {
 				t.Fatalf("its last contact was %v ago", age)
 			}
 		}

@@ -10,6 +10,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/ballots"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -23,9 +25,9 @@ type run struct {
 	stop     chan struct{} // closed when raft has shut down
 	done     sync.WaitGroup
 
-	doubted atomic.Bool              // see resolveDoubt
-	longest atomic.Pointer[position] // the end of the longest log, after compareEnds
-	vouched atomic.Pointer[position] // the end of the former leader, after askFormerLeader
+	doubted atomic.Bool                  // see resolveDoubt
+	longest atomic.Pointer[rpc.Position] // the end of the longest log, after compareEnds
+	vouched atomic.Pointer[rpc.Position] // the end of the former leader, after askFormerLeader
 	led     ledEnd
 
 	closing bool // guarded by Group.mu; the run accepts no more futures
@@ -141,7 +143,7 @@ func (s guardedStable) SetUint64(key []byte, v uint64) error {
 		}
 		s.group.fail(err)
 	}
-	if string(key) == keyCurrentTerm {
+	if string(key) == ballots.KeyCurrentTerm {
 		return nil
 	}
 	return err
@@ -209,7 +211,7 @@ func (g *Group) followLeadership(r *run) {
 			return
 		}
 		led = false
-		g.setLeading(false, position{})
+		g.setLeading(false, rpc.Position{})
 		g.cfg.Leadership(false, term)
 	}
 	defer lose()
@@ -236,7 +238,7 @@ func (g *Group) followLeadership(r *run) {
 			case g.termAt(res.index) == term:
 				led = true
 				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
-				g.setLeading(true, position{term, storage.Index(res.index)})
+				g.setLeading(true, rpc.Position{Term: term, Index: storage.Index(res.index)})
 			}
 		case <-retry:
 			retry = nil
@@ -256,7 +258,7 @@ func (g *Group) termAt(index uint64) storage.Term {
 	return h.Term
 }
 
-func (g *Group) setLeading(leads bool, from position) {
+func (g *Group) setLeading(leads bool, from rpc.Position) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.leads, g.ledFrom, g.changed = leads, from, time.Now()

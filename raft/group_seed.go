@@ -13,6 +13,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -38,22 +40,7 @@ type Seed interface {
 const SeedEnd = storage.Offset(math.MaxUint64)
 
 // ErrSeedDiffers means that the batches of a Seed are not those of the leader.
-var ErrSeedDiffers = errors.New("raft: the records differ from those of the leader")
-
-// outlineRequest is an append without the batches of its entries.
-type outlineRequest struct {
-	from, to storage.Offset    // the offsets of the batches
-	sum      [sha256.Size]byte // of all batches, back to back
-	cuts     []uint32          // for each entry, how many bytes are missing after its header
-	rest     *hraft.AppendEntriesRequest
-}
-
-// outlineResponse answers an outlineRequest.
-type outlineResponse struct {
-	// resume is 0 if raft got the append. Otherwise the leader must send whole appends, until their records begin at this offset or later.
-	resume   storage.Offset
-	appended hraft.AppendEntriesResponse
-}
+var ErrSeedDiffers = rpc.ErrSeedDiffers
 
 // seeding is the state of a replica that has a Seed and has not caught up yet.
 type seeding struct {
@@ -90,35 +77,35 @@ func (s *followers) firstOutline(f *follower) storage.Offset {
 // sendOutline sends the outline of req. If f lacks the batches, it sends req itself.
 func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	if outline := t.group.outline(req, t.followers.firstOutline(f)); outline != nil {
-		var a outlineResponse
+		var a rpc.OutlineResponse
 		switch err := t.call(ctx, f.id, outline, &a, nil); {
 		case errors.Is(err, ErrRefused):
-			a.resume = SeedEnd
+			a.Resume = SeedEnd
 		case err != nil:
 			return err
-		case a.resume == 0:
-			*resp = a.appended
+		case a.Resume == 0:
+			*resp = a.Appended
 			return nil
 		}
 		t.followers.mu.Lock()
-		f.resumeOutlines = a.resume
+		f.resumeOutlines = a.Resume
 		t.followers.mu.Unlock()
 	}
 	return t.call(ctx, f.id, req, resp, nil)
 }
 
 // outline returns the outline of an append. It returns nil if the append has no batches, or if they begin below the offset first.
-func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *outlineRequest {
+func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *rpc.OutlineRequest {
 	rest := *req
 	rest.Entries = slices.Clone(req.Entries)
-	o := &outlineRequest{cuts: make([]uint32, len(req.Entries)), rest: &rest}
+	o := &rpc.OutlineRequest{Cuts: make([]uint32, len(req.Entries)), Rest: &rest}
 	hash := sha256.New()
 	for i, l := range req.Entries {
 		if l.Type != hraft.LogCommand {
 			continue
 		}
-		h, err := parseHeader(l.Data)
-		if err != nil || h.region == 0 {
+		h, err := entryfmt.ParseHeader(l.Data)
+		if err != nil || h.Region == 0 {
 			continue
 		}
 		e, err := g.cfg.Log.Header(storage.Index(l.Index))
@@ -128,64 +115,23 @@ func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *
 		if e.Records == 0 {
 			continue // the batches of a void entry have no offsets, so no Seed has them
 		}
-		if o.to == 0 {
-			o.from = e.Base
+		if o.To == 0 {
+			o.From = e.Base
 		}
-		o.to, o.cuts[i] = e.Base+storage.Offset(e.Records), h.region
-		end := entryHeaderBytes + int(h.region)
-		hash.Write(l.Data[entryHeaderBytes:end])
-		rest.Entries[i] = &hraft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: slices.Concat(l.Data[:entryHeaderBytes], l.Data[end:])}
+		o.To, o.Cuts[i] = e.Base+storage.Offset(e.Records), h.Region
+		end := entryfmt.HeaderBytes + int(h.Region)
+		hash.Write(l.Data[entryfmt.HeaderBytes:end])
+		rest.Entries[i] = &hraft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: slices.Concat(l.Data[:entryfmt.HeaderBytes], l.Data[end:])}
 	}
-	if o.to == 0 {
+	if o.To == 0 {
 		return nil
 	}
-	hash.Sum(o.sum[:0])
+	hash.Sum(o.Sum[:0])
 	return o
 }
 
-// size returns how many bytes of batches the outline lacks.
-func (o *outlineRequest) size() (n int) {
-	for _, cut := range o.cuts {
-		n += int(cut)
-	}
-	return n
-}
-
-// valid reports whether the cuts fit the entries.
-func (o *outlineRequest) valid() bool {
-	if len(o.cuts) != len(o.rest.Entries) || o.from >= o.to {
-		return false
-	}
-	size := uint64(0)
-	for i, cut := range o.cuts {
-		if size += uint64(cut); cut > 0 && len(o.rest.Entries[i].Data) < entryHeaderBytes {
-			return false
-		}
-	}
-	return size <= maxMessageBytes
-}
-
-// fill returns the append with its batches. It copies them, because the log keeps the payload of each entry.
-//
-// Error: ErrSeedDiffers.
-func (o *outlineRequest) fill(batches []byte) (*hraft.AppendEntriesRequest, error) {
-	if len(batches) != o.size() || sha256.Sum256(batches) != o.sum {
-		return nil, ErrSeedDiffers
-	}
-	req := *o.rest
-	req.Entries = slices.Clone(req.Entries)
-	for i, cut := range o.cuts {
-		if cut > 0 {
-			l := *req.Entries[i]
-			l.Data = slices.Concat(l.Data[:entryHeaderBytes], batches[:cut], l.Data[entryHeaderBytes:])
-			req.Entries[i], batches = &l, batches[cut:]
-		}
-	}
-	return &req, nil
-}
-
-// deliverOutline answers an outlineRequest. Errors: ErrRefused without a Seed; those of Deliver and ctx.
-func (g *Group) deliverOutline(ctx context.Context, o *outlineRequest) (*outlineResponse, error) {
+// deliverOutline answers an rpc.OutlineRequest. Errors: ErrRefused without a Seed; those of Deliver and ctx.
+func (g *Group) deliverOutline(ctx context.Context, o *rpc.OutlineRequest) (*rpc.OutlineResponse, error) {
 	s := g.seeding.Load()
 	if s == nil {
 		return nil, fmt.Errorf("%w: this replica of group %d takes all records from the leader", ErrRefused, g.cfg.ID)
@@ -196,28 +142,28 @@ func (g *Group) deliverOutline(ctx context.Context, o *outlineRequest) (*outline
 	defer context.AfterFunc(g.ctx, cancel)()
 	req, resume, err := s.complete(ctx, o)
 	if req == nil {
-		return &outlineResponse{resume: resume}, err
+		return &rpc.OutlineResponse{Resume: resume}, err
 	}
-	response, err := g.deliverEntries(req, o.size())
+	response, err := g.deliverEntries(req, o.Size())
 	if err != nil {
 		return nil, err
 	}
-	return &outlineResponse{appended: *response.(*hraft.AppendEntriesResponse)}, nil
+	return &rpc.OutlineResponse{Appended: *response.(*hraft.AppendEntriesResponse)}, nil
 }
 
 // complete returns the append of an outline. If the Seed lacks the batches, it returns the offset for the next outline instead.
-func (s *seeding) complete(ctx context.Context, o *outlineRequest) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
+func (s *seeding) complete(ctx context.Context, o *rpc.OutlineRequest) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	batches, err := s.seed.Read(ctx, o.from, o.to, o.size())
+	batches, err := s.seed.Read(ctx, o.From, o.To, o.Size())
 	if ctx.Err() != nil {
 		return nil, 0, ctx.Err() // the Seed has not failed
 	}
 	if err == nil {
-		req, err = o.fill(batches)
+		req, err = o.Fill(batches)
 	}
 	if err != nil {
-		return nil, max(s.seed.Skip(o.from, err), o.to), nil
+		return nil, max(s.seed.Skip(o.From, err), o.To), nil
 	}
 	return req, 0, nil
 }
@@ -234,7 +180,7 @@ func (g *Group) deliverEntries(req *hraft.AppendEntriesRequest, seeded int) (any
 	}
 	s.seeded.Add(int64(seeded))
 	// The commit index of a new leader may be too low until it has committed an entry of its own term.
-	if last, term := lastOf(req); term == req.Term && last >= req.LeaderCommitIndex && g.seeding.CompareAndSwap(s, nil) && (s.asked.Load() || s.settled.Load()) {
+	if last, term := rpc.LastOf(req); term == req.Term && last >= req.LeaderCommitIndex && g.seeding.CompareAndSwap(s, nil) && (s.asked.Load() || s.settled.Load()) {
 		g.logger.Info("the replica has caught up",
 			zap.Int64("bytes_from_backup", s.seeded.Load()), zap.Int64("bytes_from_leader", s.appended.Load()-s.seeded.Load()))
 	}

@@ -6,6 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -18,7 +19,7 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
 		return g.deliverEntries(r, 0)
-	case *outlineRequest:
+	case *rpc.OutlineRequest:
 		return g.deliverOutline(ctx, r)
 	case *hraft.InstallSnapshotRequest:
 		return g.Install(r, body)
@@ -26,15 +27,15 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		return g.InstallRecords(ctx, r, body)
 	case *RecordsRequest:
 		return g.serveRecords(ctx, r, recordsBytes)
-	case *sizedRecordsRequest:
-		return g.serveRecords(ctx, &r.RecordsRequest, r.bytes)
+	case *rpc.SizedRecordsRequest:
+		return g.serveRecords(ctx, &r.RecordsRequest, r.Bytes)
 	case *EntriesRequest:
 		return g.entriesHere(r, g.Applied())
-	case *surveyRequest:
+	case *rpc.SurveyRequest:
 		return g.surveyHere(r)
-	case *ledRequest:
+	case *rpc.LedRequest:
 		return g.ledHere(r)
-	case *ConfirmRequest, *readIndexRequest:
+	case *ConfirmRequest, *rpc.ReadIndexRequest:
 		applied, err := g.confirmHere(ctx, r)
 		return &ConfirmResponse{Applied: applied}, err
 	case *ForwardRequest:
@@ -86,18 +87,18 @@ func (g *Group) Deliver(request any) (any, error) {
 			return g.copyAppend(run, r)
 		}
 		request = g.capped(r)
-		if isHeartbeat(r) {
+		if rpc.IsHeartbeat(r) {
 			deliver = run.deliverHeartbeat
 		}
 	case *hraft.RequestVoteRequest:
-		vote, end := *r, position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}
+		vote, end := *r, rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
 		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
 		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
-		vote, end := *r, position{storage.Term(r.LastLogTerm), storage.Index(r.LastLogIndex)}
+		vote, end := *r, rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
@@ -144,7 +145,7 @@ func (g *Group) published(entries []*hraft.Log) bool {
 // capped also removes entries that are already applied here. raft would look for them in the log, where retention may have deleted them or
 // they may be damaged, and would store them again after a snapshot.
 func (g *Group) capped(r *hraft.AppendEntriesRequest) *hraft.AppendEntriesRequest {
-	last, _ := lastOf(r)
+	last, _ := rpc.LastOf(r)
 	applied := uint64(g.Applied())
 	if r.LeaderCommitIndex <= last && (len(r.Entries) == 0 || r.Entries[0].Index > applied) {
 		return r

@@ -7,8 +7,11 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 const (
 	snapshotMagic      = "TWSN"
@@ -68,17 +71,17 @@ func (s *snapshotBlob) meta() (*hraft.SnapshotMeta, error) {
 // decodeSnapshot decodes what encode returned. The result aliases b.
 func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	if len(b) < snapshotFixedBytes {
-		return nil, malformed("snapshot", "%d bytes", len(b))
+		return nil, rpc.Malformed("snapshot", "%d bytes", len(b))
 	}
 	if string(b[:4]) != snapshotMagic {
-		return nil, malformed("snapshot", "no magic")
+		return nil, rpc.Malformed("snapshot", "no magic")
 	}
 	if b[4] != snapshotVersion {
 		return nil, &VersionError{What: "snapshot", Version: b[4], Reads: snapshotVersion}
 	}
 	body, sum := b[:len(b)-4], binary.LittleEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return nil, malformed("snapshot", "checksum %08x, computed %08x", sum, got)
+		return nil, rpc.Malformed("snapshot", "checksum %08x, computed %08x", sum, got)
 	}
 	s := &snapshotBlob{
 		index:       storage.Index(binary.LittleEndian.Uint64(b[5:])),
@@ -89,10 +92,10 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	var content []byte
 	var ok bool
 	if s.configuration, rest, ok = cut(rest); !ok {
-		return nil, malformed("snapshot", "the configuration extends past the end")
+		return nil, rpc.Malformed("snapshot", "the configuration extends past the end")
 	}
 	if content, rest, ok = cut(rest); !ok || len(rest) != 0 {
-		return nil, malformed("snapshot", "there are bytes after the body")
+		return nil, rpc.Malformed("snapshot", "there are bytes after the body")
 	}
 	var err error
 	s.mark, s.state, err = splitBody(content)
@@ -115,7 +118,7 @@ func (m mark) append(b []byte) []byte {
 // splitBody splits the body of a snapshot into the mark and the state of the state machine.
 func splitBody(b []byte) (m mark, state []byte, err error) {
 	if len(b) < markBytes {
-		return mark{}, nil, malformed("snapshot", "body of %d bytes", len(b))
+		return mark{}, nil, rpc.Malformed("snapshot", "body of %d bytes", len(b))
 	}
 	m.chain.term = storage.Term(binary.LittleEndian.Uint64(b))
 	m.chain.number = binary.LittleEndian.Uint64(b[8:])
@@ -139,7 +142,7 @@ func cut(b []byte) (field, rest []byte, ok bool) {
 func decodeConfiguration(b []byte) (c hraft.Configuration, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = malformed("snapshot", "configuration: %v", r)
+			err = rpc.Malformed("snapshot", "configuration: %v", r)
 		}
 	}()
 	return hraft.DecodeConfiguration(b), nil

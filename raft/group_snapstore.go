@@ -11,6 +11,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -94,7 +95,7 @@ func (s *snapshotStore) load(index storage.Index) (*snapshotBlob, error) {
 		return nil, fmt.Errorf("raft: snapshot at index %d: %w", index, err)
 	}
 	if blob.index != snap.Index || blob.term != snap.Term {
-		return nil, malformed("snapshot", "it has index %d and term %d, but the log says %d and %d", blob.index, blob.term, snap.Index, snap.Term)
+		return nil, rpc.Malformed("snapshot", "it has index %d and term %d, but the log says %d and %d", blob.index, blob.term, snap.Index, snap.Term)
 	}
 	return blob, nil
 }

@@ -10,71 +10,43 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// surveyRequest asks a replica about its log, and for its entries [from, to), committed or not. It needs no leader.
-type surveyRequest struct {
-	from, to storage.Index
-	snapshot bool // send a snapshot that covers these entries, if the replica has applied them
-}
-
-// surveyResponse answers a surveyRequest.
-type surveyResponse struct {
-	end       position
-	after     position // the first readable entry from surveyRequest.to on, or else end
-	first     storage.Index
-	committed storage.Index
-	applied   storage.Index
-
-	start, settled storage.Offset // as in storage.Bounds
-
-	leads bool // raft leads there
-	doubt bool // the log may lack entries that the replica has acknowledged
-	torn  bool // the reason is a torn or corrupt last write
-	fresh bool // the replica is empty or still being added
-
-	members  []Member // the newest that it can read
-	snapshot []byte
-	remains  storage.Remains // of the first entry, if that is corrupt
-
-	// Entries that the replica knows to be lost everywhere come alone, and are commands without payload.
-	EntriesResponse
-}
-
-// surveyHere answers a surveyRequest.
-func (g *Group) surveyHere(req *surveyRequest) (*surveyResponse, error) {
+// surveyHere answers a rpc.SurveyRequest.
+func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) {
 	if err := g.Failed(); err != nil {
 		return nil, err
 	}
 	r := g.current()
-	a := &surveyResponse{
-		leads: r != nil && r.raft.State() == hraft.Leader, // read before the end, which a leader may still move
-		doubt: g.lacks(), torn: g.torn(), committed: g.committed(), applied: g.Applied(), members: g.Members(),
+	a := &rpc.SurveyResponse{
+		Leads: r != nil && r.raft.State() == hraft.Leader, // read before the end, which a leader may still move
+		Doubt: g.lacks(), Torn: g.torn(), Committed: g.committed(), Applied: g.Applied(), Members: g.Members(),
 	}
 	var err error
-	if req.snapshot && a.applied+1 >= req.to {
-		if a.snapshot, err = g.snapshotCovering(req.to - 1); err != nil {
+	if req.Snapshot && a.Applied+1 >= req.To {
+		if a.Snapshot, err = g.snapshotCovering(req.To - 1); err != nil {
 			return nil, err
 		}
 	}
 	b := g.cfg.Log.Bounds()
-	a.end, a.first, a.fresh = position{b.LastTerm, b.Last}, b.First, b.Last == 0 || g.cfg.Joining()
-	a.start, a.settled = b.Start, b.Settled
-	after := readableFrom(g.cfg.Log, req.to)
-	a.after = position{after.Term, after.Index}
-	entries, err := g.entriesHere(&EntriesRequest{From: req.from, To: req.to}, b.Last)
+	a.End, a.First, a.Fresh = rpc.Position{Term: b.LastTerm, Index: b.Last}, b.First, b.Last == 0 || g.cfg.Joining()
+	a.Start, a.Settled = b.Start, b.Settled
+	after := readableFrom(g.cfg.Log, req.To)
+	a.After = rpc.Position{Term: after.Term, Index: after.Index}
+	entries, err := g.entriesHere(&EntriesRequest{From: req.From, To: req.To}, b.Last)
 	if err != nil {
 		return nil, err
 	}
-	if a.EntriesResponse = *entries; len(a.Entries) == 0 && req.from >= b.First {
-		a.remains = g.cfg.Log.Remains(req.from)
-		for i := req.from; i < a.Next && g.logs.lost.has(i); i++ {
+	if a.EntriesResponse = *entries; len(a.Entries) == 0 && req.From >= b.First {
+		a.Remains = g.cfg.Log.Remains(req.From)
+		for i := req.From; i < a.Next && g.logs.lost.has(i); i++ {
 			e, err := g.logs.header(i)
 			if err != nil {
 				return nil, err
 			}
-			if a.Entries = appendEntry(a.Entries, e); !isLost(e) { // the first entry, from the configuration
+			if a.Entries = rpc.AppendEntry(a.Entries, e); !isLost(e) { // the first entry, from the configuration
 				a.Next = i + 1
 			}
 		}
@@ -104,21 +76,12 @@ func (g *Group) committed() storage.Index {
 	return max(g.commitIndex(), g.cfg.Log.Bounds().CommitHint)
 }
 
-// list returns the entries of the answer. Their payload aliases it.
-func (a *surveyResponse) list() (entries []storage.Entry) {
-	_ = eachEntry(a.Entries, func(e storage.Entry) error { // survey.ask has checked them
-		entries = append(entries, e)
-		return nil
-	})
-	return entries
-}
-
 // survey is one round of questions to the other replicas. It does not wait twice for a server that has failed.
 type survey struct {
 	group   *Group
 	ctx     context.Context
 	servers []ServerID
-	answers map[ServerID]*surveyResponse // the last one of each server
+	answers map[ServerID]*rpc.SurveyResponse // the last one of each server
 	failed  map[ServerID]bool
 }
 
@@ -126,7 +89,7 @@ type survey struct {
 const surveyTime = 10 * time.Second
 
 func (g *Group) newSurvey(ctx context.Context) *survey {
-	s := &survey{group: g, ctx: ctx, answers: make(map[ServerID]*surveyResponse), failed: make(map[ServerID]bool)}
+	s := &survey{group: g, ctx: ctx, answers: make(map[ServerID]*rpc.SurveyResponse), failed: make(map[ServerID]bool)}
 	for _, m := range g.Members() {
 		s.include(m.Server)
 	}
@@ -145,18 +108,18 @@ func (s *survey) include(servers ...ServerID) (added bool) {
 }
 
 // ask returns the answer of a server, or nil.
-func (s *survey) ask(server ServerID, req surveyRequest) *surveyResponse {
+func (s *survey) ask(server ServerID, req rpc.SurveyRequest) *rpc.SurveyResponse {
 	if s.failed[server] {
 		return nil
 	}
 	ctx, cancel := s.limitWait(server)
 	defer cancel()
-	a := new(surveyResponse)
+	a := new(rpc.SurveyResponse)
 	err := s.group.call(ctx, server, &req, a, nil)
 	if errors.Is(err, ErrRefused) {
 		err = s.askOlder(ctx, server, req, a)
 	}
-	if err != nil || eachEntry(a.Entries, func(storage.Entry) error { return nil }) != nil {
+	if err != nil || rpc.EachEntry(a.Entries, func(storage.Entry) error { return nil }) != nil {
 		s.failed[server] = true
 		delete(s.answers, server)
 		return nil
@@ -171,7 +134,7 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 	go func() {
 		defer cancel()
 		for sleep(ctx, surveyTime) {
-			if !s.group.peers.receiving(server) {
+			if !s.group.peers.Receiving(server) {
 				return
 			}
 		}
@@ -181,20 +144,20 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 
 // askOlder asks a build that knows no surveys. It sends only committed entries, and its own requests tell where its
 // log ends. It counts as a replica in doubt.
-func (s *survey) askOlder(ctx context.Context, server ServerID, req surveyRequest, a *surveyResponse) error {
-	if req.from < req.to {
-		if err := s.group.call(ctx, server, &EntriesRequest{From: req.from, To: req.to}, &a.EntriesResponse, nil); err != nil {
+func (s *survey) askOlder(ctx context.Context, server ServerID, req rpc.SurveyRequest, a *rpc.SurveyResponse) error {
+	if req.From < req.To {
+		if err := s.group.call(ctx, server, &EntriesRequest{From: req.From, To: req.To}, &a.EntriesResponse, nil); err != nil {
 			return err
 		}
 	}
 	said, heard := s.group.doubts.lastHeard(server)
-	a.end, a.leads, a.doubt, a.members = said.end, said.leads, true, s.group.Members()
+	a.End, a.Leads, a.Doubt, a.Members = said.end, said.leads, true, s.group.Members()
 	switch {
 	case len(a.Entries) > 0:
-		a.committed = a.Next - 1
-	case a.Next > req.from: // deleted or corrupt there
-		a.first, a.committed = a.Next, a.Next-1
-	case !heard || req.from < req.to && req.from <= said.end.index: // it may send the entries later
+		a.Committed = a.Next - 1
+	case a.Next > req.From: // deleted or corrupt there
+		a.First, a.Committed = a.Next, a.Next-1
+	case !heard || req.From < req.To && req.From <= said.end.Index: // it may send the entries later
 		return ErrRefused
 	}
 	return nil
@@ -202,7 +165,7 @@ func (s *survey) askOlder(ctx context.Context, server ServerID, req surveyReques
 
 // askAll asks each server that may have a replica, until enough returns true. Otherwise it reports whether all of
 // them have answered, and notes the others for Doubt.
-func (s *survey) askAll(req surveyRequest, enough func(ServerID, *surveyResponse) bool) (complete bool) {
+func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.SurveyResponse) bool) (complete bool) {
 	g := s.group
 	for asked := 0; ; {
 		for ; asked < len(s.servers); asked++ {
@@ -229,7 +192,7 @@ func (s *survey) askAll(req surveyRequest, enough func(ServerID, *surveyResponse
 func (s *survey) answered() []ServerID { return slices.Sorted(maps.Keys(s.answers)) }
 
 // some reports whether an answer meets a condition.
-func (s *survey) some(meets func(*surveyResponse) bool) bool {
+func (s *survey) some(meets func(*rpc.SurveyResponse) bool) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.answers)), meets)
 }
 
@@ -237,8 +200,8 @@ func (s *survey) some(meets func(*surveyResponse) bool) bool {
 func (s *survey) newestMembers() []Member {
 	members, end := s.group.Members(), endOf(s.group.cfg.Log)
 	for _, id := range s.answered() {
-		if a := s.answers[id]; len(a.members) > 0 && (end.below(a.end) || len(members) == 0) {
-			members, end = a.members, a.end
+		if a := s.answers[id]; len(a.Members) > 0 && (end.Below(a.End) || len(members) == 0) {
+			members, end = a.Members, a.End
 		}
 	}
 	return members

@@ -12,6 +12,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/ballots"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -158,7 +159,7 @@ func commands(n int) (state string) {
 func TestBootstrapCanBeDoneAgainAfterACrash(t *testing.T) {
 	n := newNode(t)
 	n.open()
-	must(t, n.group().SetUint64([]byte(keyCurrentTerm), 1)) // and then the power failed
+	must(t, n.group().SetUint64([]byte(ballots.KeyCurrentTerm), 1)) // and then the power failed
 	g, _ := n.leader()
 	g.Stop()
 }
@@ -192,7 +193,7 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 		n := prepared(t)
 		n.open()
 		must(t, n.stable.Forget(1))
-		must(t, n.group().SetUint64([]byte(keyCurrentTerm), 1)) // the log has entries of term 2
+		must(t, n.group().SetUint64([]byte(ballots.KeyCurrentTerm), 1)) // the log has entries of term 2
 		wantErr(t, start(n), ErrStable)
 	})
 	t.Run("its log", func(t *testing.T) {
@@ -208,9 +209,11 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 	t.Run("both copies of its vote", func(t *testing.T) {
 		n := prepared(t)
 		n.open()
-		b := ballot{}.encode(2) // a ballot of another group
-		must(t, n.stable.files.store(1, b))
-		_, err := n.stable.Group(1)
+		other, err := n.stable.Group(2)
+		must(t, err)
+		must(t, other.ballot.AdvanceTerm(1))
+		must(t, n.stable.files.Store(1, n.stable.files.Load(2))) // a ballot of another group
+		_, err = n.stable.Group(1)
 		wantErr(t, err, ErrStable)
 	})
 }
@@ -242,16 +245,13 @@ func TestAFailedWriteEndsTheGroup(t *testing.T) {
 func TestAFailedVoteEndsTheGroup(t *testing.T) {
 	n := newNode(t)
 	n.open()
-	box := &memoryBox{}
-	s, err := openStable(box, 1)
-	must(t, err)
-	g, _ := n.follower(t, func(c *GroupConfig) { c.Stable = s })
-	box.fail = errDisk
-	_, err = g.Deliver(&hraft.RequestVoteRequest{RPCHeader: header("1.1"), Term: 3, LastLogIndex: 9, LastLogTerm: 3, LeadershipTransfer: true})
+	g, _ := n.follower(t)
+	n.votes.before.Store(new(func() error { return errDisk }))
+	_, err := g.Deliver(&hraft.RequestVoteRequest{RPCHeader: header("1.1"), Term: 3, LastLogIndex: 9, LastLogTerm: 3, LeadershipTransfer: true})
 	wantErr(t, err, ErrFailed)
 	wantErr(t, <-n.fatal, errDisk)
-	if b, _ := s.state(); b.term != 1 {
-		t.Fatalf("term %d is not on disk", b.term)
+	if b, _ := g.cfg.Stable.ballot.State(); b.Term != 1 {
+		t.Fatalf("term %d is not on disk", b.Term)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // Throttle limits how many bytes a node sends to new replicas in a second. All groups of the node share it. So replicas that move leave the
@@ -120,7 +122,7 @@ func (g *Group) slowDownAnswer(ctx context.Context, bytes int) error {
 		return nil
 	}
 	r.trans.followers.mu.Lock()
-	f := r.trans.followers.byServer[hraft.ServerID(senderOf(ctx))]
+	f := r.trans.followers.byServer[hraft.ServerID(rpc.SenderOf(ctx))]
 	r.trans.followers.mu.Unlock()
 	if f == nil { // probably a learner, because those ask for most of the records
 		return g.cfg.Learners.Wait(ctx, int64(bytes))

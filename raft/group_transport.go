@@ -9,6 +9,8 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // transport connects one run of raft to the network. It has no Close method, because raft would call it when one group shuts down, but all
@@ -122,8 +124,8 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 }
 
 // tell sends an empty append that gets no answer, without blocking. It reports whether it could.
-func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
-	return t.group.Failed() == nil && t.group.peers.tell(t.group.cfg.ID, ServerID(to), req, mode)
+func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
+	return t.group.Failed() == nil && t.group.peers.Tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
 // callBriefly sends a request whose answer is useless after the time of an election.
@@ -143,12 +145,12 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 	}
 	if len(req.Entries) == 0 && t.group.stalled() {
 		t.endRest(f)
-		return &PeerError{Group: t.group.cfg.ID, Server: ServerID(id), reason: ErrDiskStalled}
+		return rpc.NewPeerError(t.group.cfg.ID, ServerID(id), ErrDiskStalled)
 	}
 	if len(req.Entries) == 0 && t.answerAtRest(ctx, f, req, resp) {
 		return nil
 	}
-	if isHeartbeat(req) {
+	if rpc.IsHeartbeat(req) {
 		return t.sendHeartbeat(ctx, f, req, resp)
 	}
 	if len(req.Entries) > 0 && t.answerFromPipeline(f, req, resp) {
@@ -166,7 +168,7 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 	if err != nil {
 		return err
 	}
-	if err := t.slowDown(ctx, f, payloadBytes(req.Entries)); err != nil {
+	if err := t.slowDown(ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
 		return err
 	}
 	for {
@@ -193,7 +195,7 @@ const resendAfter = 100 * time.Millisecond
 // awaitsReturn reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
 // would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
 func (t *transport) awaitsReturn(f *follower, err error) bool {
-	return t.group.peers.transient(err) && t.group.isMember(ServerID(f.id))
+	return t.group.peers.Transient(err) && t.group.isMember(ServerID(f.id))
 }
 
 // sleep waits for d. It returns false if ctx ends first.
@@ -204,11 +206,6 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
-}
-
-// isHeartbeat reports whether req is a heartbeat: raft's heartbeat goroutine sets only header, term and leader.
-func isHeartbeat(req *hraft.AppendEntriesRequest) bool {
-	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 }
 
 // AppendEntriesPipeline returns an error, because the transport has its own pipeline. raft's would send only after the
@@ -258,7 +255,7 @@ func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, re
 	request := t.group.snapshotRequests(req)
 	for { // a newer snapshot would not fit the records that the follower has fetched so far
 		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
-		if !connectionBroke(err) || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
+		if !rpc.ConnectionBroke(err) || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -158,7 +159,7 @@ func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader)
 		r.Granted = true
 	case *hraft.AppendEntriesResponse:
 		r.Success = true
-	case *surveyResponse: // an empty answer would say that the peer has no entries
+	case *rpc.SurveyResponse: // an empty answer would say that the peer has no entries
 		return ErrNoPeer
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -101,10 +102,10 @@ func (r *run) deliverPreVote(request any) (any, error) {
 //
 // raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that has
 // made it one, and it may be the only server that can lead (Raft thesis, §4.1). raft checks the ID, and votes for Addr.
-func (g *Group) asVoter(candidate hraft.RPCHeader, end position) hraft.RPCHeader {
+func (g *Group) asVoter(candidate hraft.RPCHeader, end rpc.Position) hraft.RPCHeader {
 	members := g.Members()
 	voter := slices.IndexFunc(members, func(m Member) bool { return m.Voter })
-	if voter >= 0 && !hasVote(members, ServerID(candidate.ID)) && endOf(g.cfg.Log).below(end) {
+	if voter >= 0 && !hasVote(members, ServerID(candidate.ID)) && endOf(g.cfg.Log).Below(end) {
 		candidate.ID = []byte(members[voter].Server)
 	}
 	return candidate
@@ -133,8 +134,8 @@ func (g *Group) undecided(term uint64) bool {
 
 // outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the lower id has the rank.
 func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
-	mine, theirs := endOf(g.cfg.Log), position{storage.Term(rival.LastLogTerm), storage.Index(rival.LastLogIndex)}
-	return theirs.below(mine) || theirs == mine && g.cfg.Server < ServerID(rival.ID)
+	mine, theirs := endOf(g.cfg.Log), rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
+	return theirs.Below(mine) || theirs == mine && g.cfg.Server < ServerID(rival.ID)
 }
 
 // standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a shorter log than this

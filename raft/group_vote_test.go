@@ -143,7 +143,7 @@ func TestLoserOfACampaignGivesUpPreVotesIfItsDiskHangs(t *testing.T) {
 		defer release()
 		go func() {
 			_, _ = loser.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header("2.1"), Term: term,
-				PrevLogEntry: uint64(end.index), PrevLogTerm: uint64(end.term), Entries: []*hraft.Log{noop(uint64(end.index)+1, term)}})
+				PrevLogEntry: uint64(end.Index), PrevLogTerm: uint64(end.Term), Entries: []*hraft.Log{noop(uint64(end.Index)+1, term)}})
 		}()
 		<-held
 		pass(2 * loser.cfg.HeartbeatTimeout)
@@ -167,27 +167,17 @@ func TestVoteForAnUnknownServerWithALongerLog(t *testing.T) {
 			t.Errorf("a log that ends at %d: granted is %v", last, granted)
 		}
 	}
-	if b, _ := g.cfg.Stable.state(); b.candidate != "9.1" {
-		t.Errorf("the stored vote is for %q", b.candidate)
+	if b, _ := g.cfg.Stable.ballot.State(); b.Candidate != "9.1" {
+		t.Errorf("the stored vote is for %q", b.Candidate)
 	}
 }
 
-// slowBallots is a file of ballots on a disk that takes longer for a write than raft's timers wait.
-type slowBallots struct{ ballotFile }
-
+// slowWrite is longer than raft's timers wait.
 const slowWrite = 3 * watchedTimeout
-
-func (f slowBallots) write(ballots map[uint64][]byte) error {
-	<-time.After(slowWrite)
-	return f.ballotFile.write(ballots)
-}
 
 // campaignSlowly silences the leader, and has a replica with a slow disk begin an election.
 func campaignSlowly(w *watchedTrio, id ServerID) *Group {
-	files := w.replicas[id].node.stable.files
-	files.writing.Lock()
-	files.files[0] = slowBallots{files.files[0]}
-	files.writing.Unlock()
+	w.replicas[id].node.votes.before.Store(new(func() error { <-time.After(slowWrite); return nil }))
 	w.silence("1.1")
 	g := w.replicas[id].Group()
 	must(w.t, g.Campaign())
@@ -213,7 +203,7 @@ func TestSlowCandidateAnswersARivalOfLowerRank(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		term, end := w.replicas["2.1"].Group().Term(), endOf(w.replicas["3.1"].Group().cfg.Log)
 		got, err := campaignSlowly(w, "2.1").Deliver(&hraft.RequestVoteRequest{RPCHeader: header("3.1"), Term: uint64(term) + 1,
-			LastLogTerm: uint64(end.term), LastLogIndex: uint64(end.index), LeadershipTransfer: true})
+			LastLogTerm: uint64(end.Term), LastLogIndex: uint64(end.Index), LeadershipTransfer: true})
 		if err != nil || got.(*hraft.RequestVoteResponse).Granted {
 			t.Errorf("the answer is %+v, %v; want a refused vote", got, err)
 		}

@@ -8,16 +8,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"go.etcd.io/bbolt"
 	"go.uber.org/goleak"
 
+	"github.com/tidewire/tidewire/raft/internal/ballots"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -32,13 +32,14 @@ type testNode struct {
 	dir    string
 	fs     *faultFS
 	stable *StableStore
+	votes  *faultBox
 	log    *storage.Log
 	fatal  chan error
 	config func(*storage.Config)
 }
 
 func newNode(tb testing.TB) *testNode {
-	n := &testNode{tb: tb, dir: tb.TempDir(), fatal: make(chan error, 1)}
+	n := &testNode{tb: tb, dir: tb.TempDir(), votes: new(faultBox), fatal: make(chan error, 1)}
 	tb.Cleanup(n.close)
 	return n
 }
@@ -57,6 +58,7 @@ func (n *testNode) open() {
 	must(n.tb, err)
 	n.stable, err = OpenStable(filepath.Join(n.dir, "stable.db"))
 	must(n.tb, err)
+	n.votes = &faultBox{Box: n.stable.files}
 }
 
 func (n *testNode) close() {
@@ -80,6 +82,8 @@ func (n *testNode) copyTo() *testNode {
 	n.tb.Helper()
 	c := newNode(n.tb)
 	c.config = n.config
+	n.votes.writes.Lock()
+	defer n.votes.writes.Unlock()
 	err := filepath.WalkDir(n.dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -91,10 +95,6 @@ func (n *testNode) copyTo() *testNode {
 		to := filepath.Join(c.dir, rel)
 		if d.IsDir() {
 			return os.MkdirAll(to, 0o755)
-		}
-		if n.log != nil && filepath.Ext(rel) == ".db" { // it may be written to at this moment
-			file := n.stable.files.files[slices.Index(n.stable.files.paths[:], path)].(*sharedFile)
-			return file.db.View(func(tx *bbolt.Tx) error { return tx.CopyFile(to, 0o600) })
 		}
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -133,7 +133,7 @@ func (n *testNode) damage(from, to []byte) {
 // group returns the term and vote of group 1.
 func (n *testNode) group() *Stable {
 	n.tb.Helper()
-	s, err := n.stable.Group(1)
+	s, err := stableIn(n.votes, 1)
 	must(n.tb, err)
 	return s
 }
@@ -209,6 +209,24 @@ func batch(producer, sequence uint64, size int) []byte {
 	return b
 }
 
+// sealed returns a data entry with one batch for each of the counts, all of one producer.
+func sealed(term storage.Term, number, follows uint64, counts ...uint32) []byte {
+	b := make([]byte, entryfmt.HeaderBytes)
+	h := entryfmt.Header{Kind: entryfmt.KindData, Term: term, Number: number, Follows: follows, Batches: uint32(len(counts)), Time: int64(number)}
+	for _, c := range counts {
+		b = append(b, batch(9, number, 24)...)
+		h.Records += c
+	}
+	h.Region = uint32(len(b) - entryfmt.HeaderBytes)
+	sequence := number * 1000
+	for _, c := range counts {
+		b = entryfmt.AppendDescriptor(b, Descriptor{Producer: 9, Epoch: 2, Sequence: sequence, Count: c})
+		sequence += uint64(c)
+	}
+	h.Put(b)
+	return b
+}
+
 func must(tb testing.TB, err error) {
 	tb.Helper()
 	if err != nil {
@@ -230,6 +248,24 @@ func wantErr(tb testing.TB, err, want error) {
 	if !errors.Is(err, want) {
 		tb.Fatalf("got %v, want %v", err, want)
 	}
+}
+
+// faultBox can make the writes of terms and votes fail or wait.
+type faultBox struct {
+	ballots.Box
+	before atomic.Pointer[func() error] // called before each write, if set
+	writes sync.RWMutex                 // read-locked during every write
+}
+
+func (b *faultBox) Store(group uint64, record []byte) error {
+	if before := b.before.Load(); before != nil {
+		if err := (*before)(); err != nil {
+			return err
+		}
+	}
+	b.writes.RLock()
+	defer b.writes.RUnlock()
+	return b.Box.Store(group, record)
 }
 
 // faultFS is a file system that counts syncs and can make them fail or wait.

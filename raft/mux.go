@@ -1,17 +1,16 @@
 package raft
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"net"
-	"slices"
-	"sync"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/raft/internal/mux"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // MuxConfig configures a Mux. A zero field means its default.
@@ -37,104 +36,60 @@ type MuxConfig struct {
 	Logger *zap.Logger
 }
 
-// Link describes the connection on which this node sends requests to another node.
-type Link struct {
-	To      ServerID
-	Up      bool
-	Refused bool      // the other host refused the last attempt to connect, so no process listens there
-	Heard   time.Time // when the last bytes arrived; zero if none ever did
-}
-
-// Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
-// link in each direction (mux_data.go). mux_codec.go defines the messages. A Mux is safe for concurrent use.
-type Mux struct {
-	cfg    MuxConfig
-	began  time.Time
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
-	all    sync.WaitGroup // goroutines of links and calls of Serve
-	peers  sync.Map       // *peerActivity by ServerID
-
-	mu     sync.Mutex // guards the fields below
-	closed bool
-	links  map[ServerID]*link
-}
+// Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair
+// of nodes has one link in each direction. A Mux is safe for concurrent use.
+type Mux struct{ inner *mux.Mux }
 
 // NewMux returns a Mux without connections.
 func NewMux(cfg MuxConfig) *Mux {
-	if cfg.Ask == nil {
-		cfg.Ask = func(_ context.Context, _ ServerID, kind uint8, _ []byte) ([]byte, error) {
-			return nil, fmt.Errorf("%w: kind %d", ErrRefused, kind)
+	group := func(id uint64) rpc.Replica {
+		if g := cfg.Group(id); g != nil {
+			return servedGroup{g}
 		}
+		return nil
 	}
-	if cfg.Link == nil {
-		cfg.Link = func(Link) {}
-	}
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
-	m := &Mux{cfg: cfg, began: time.Now(), links: map[ServerID]*link{}}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
-	return m
+	return &Mux{mux.New(mux.Config{Self: cfg.Self, Dial: cfg.Dial, Group: group, Ask: cfg.Ask, Link: cfg.Link, Logger: cfg.Logger})}
+}
+
+// servedGroup keeps BeginRest out of the methods of Group.
+type servedGroup struct{ *Group }
+
+func (g servedGroup) BeginRest(conn context.Context, req *rpc.RestRequest, ended func()) bool {
+	return g.beginRest(conn, req, ended)
 }
 
 // Connect keeps a connection to a server until Forget is called. If the connection is lost, the Mux dials again. If there is no connection
 // at the moment, Connect makes the Mux dial at once, because the caller may know that the server is back.
-func (m *Mux) Connect(to ServerID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed {
-		return
-	}
-	if l := m.links[to]; l != nil {
-		l.dialNow()
-		return
-	}
-	l := newLink(m, to)
-	m.links[to] = l
-	m.all.Go(l.run)
-}
+func (m *Mux) Connect(to ServerID) { m.inner.Connect(to) }
 
 // Forget ends the connection to a server and fails the calls in progress. It does not call Link.
-func (m *Mux) Forget(to ServerID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if l := m.links[to]; l != nil {
-		l.cancel()
-		delete(m.links, to)
-	}
-}
+func (m *Mux) Forget(to ServerID) { m.inner.Forget(to) }
 
 // Links returns the state of all links, ordered by server.
-func (m *Mux) Links() []Link {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	links := make([]Link, 0, len(m.links))
-	for _, l := range m.links {
-		links = append(links, l.state())
-	}
-	slices.SortFunc(links, func(a, b Link) int { return cmp.Compare(a.To, b.To) })
-	return links
+func (m *Mux) Links() []Link { return m.inner.Links() }
+
+// RoundTrips calls visit for each link that has measured its round trip.
+func (m *Mux) RoundTrips(visit func(to ServerID, least, mean time.Duration)) {
+	m.inner.RoundTrips(visit)
 }
+
+// Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then it closes conn and
+// returns. Groups may still be working on requests; Close waits for them.
+func (m *Mux) Serve(conn net.Conn, from ServerID) { m.inner.Serve(conn, from) }
 
 // Close ends all connections and fails all calls. It waits for everything that the
 // Mux has started, and until the groups and Ask have finished their current requests.
-func (m *Mux) Close() {
-	m.mu.Lock()
-	m.closed = true
-	m.mu.Unlock()
-	m.cancel()
-	m.all.Wait()
+func (m *Mux) Close() { m.inner.Close() }
+
+// Ask sends a request to the Ask function of another node. The caller
+// defines kind and the bytes of the request. The errors are those of Call.
+func (m *Mux) Ask(ctx context.Context, to ServerID, kind uint8, request []byte) ([]byte, error) {
+	return m.inner.Ask(ctx, to, kind, request)
 }
 
 // Call is CallContext without a limit of time. It returns at the latest when the Mux is closed.
 func (m *Mux) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
-	return m.CallContext(m.ctx, group, to, request, response, body)
-}
-
-// Pipeline fails with hraft.ErrPipelineReplicationNotSupported.
-func (m *Mux) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
-	return nil, hraft.ErrPipelineReplicationNotSupported
+	return m.inner.Call(group, to, request, response, body)
 }
 
 // CallContext sends a request of a group to another node and waits for the answer until ctx ends; see Peers.
@@ -146,81 +101,44 @@ func (m *Mux) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
 // If the connection is lost before the answer arrives, the error is ErrUnknownOutcome. Errors of the other node can be matched with
 // errors.Is if they are ErrNotLeader, ErrUnknownOutcome, ErrClosed, ErrRefused or ErrNoPeer.
 func (m *Mux) CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
-	msg, err := encodeRequest(group, request, body)
-	if err != nil {
-		return err
-	}
-	mode := modeOf(request)
-	wait := msg.kind == kindAppend && mode != sendGathered || msg.kind == kindOutline || msg.kind == kindInstall
-	answer, err := m.exchange(ctx, to, msg, wait, mode)
-	if err != nil {
-		return err
-	}
-	return decodeResponse(msg.kind, answer, response)
+	return m.inner.CallContext(ctx, group, to, request, response, body)
 }
 
-// modeOf returns how a request and its answer are sent. Heartbeats are not urgent.
-func modeOf(request any) sendMode {
-	if r, ok := request.(*hraft.AppendEntriesRequest); ok && isHeartbeat(r) {
-		return sendGathered
-	}
-	return sendNow
+// Pipeline fails with hraft.ErrPipelineReplicationNotSupported.
+func (m *Mux) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
+	return nil, hraft.ErrPipelineReplicationNotSupported
 }
 
-// tell implements peerTransport.
-func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode sendMode) bool {
-	s := m.connected(to)
-	if s != nil && !isHeartbeat(req) {
-		s = cmp.Or(s.forEntries(group), s) // there it can share a write with entries
+// SplitGroup separates the argument of MuxConfig.Group into the group and the generation of the sender.
+func SplitGroup(id uint64) (group uint64, generation uint16) { return rpc.SplitGroup(id) }
+
+// Generation returns the Peers for groups of a generation. Those of generation 0 are the Mux itself.
+func (m *Mux) Generation(generation uint16) Peers {
+	if generation == 0 {
+		return m
 	}
-	msg, err := encodeRequest(group, req, nil)
-	return s != nil && err == nil && s.send(msg, noAnswer, mode) == nil
+	return generationPeers{m, m.inner.TransportOf(generation)}
 }
 
-// connected returns the connection to a server, or nil if there is none.
-func (m *Mux) connected(to ServerID) *session {
-	m.mu.Lock()
-	l := m.links[to]
-	m.mu.Unlock()
-	if l == nil {
-		return nil
-	}
-	s, _ := l.session(m.ctx, false) // fails only if it waits
-	return s
+func (m *Mux) transport() rpc.Transport { return m.inner.TransportOf(0) }
+
+type generationPeers struct {
+	mux *Mux
+	via rpc.Transport
 }
 
-// Ask sends a request to the Ask function of another node. The caller
-// defines kind and the bytes of the request. The errors are those of Call.
-func (m *Mux) Ask(ctx context.Context, to ServerID, kind uint8, request []byte) ([]byte, error) {
-	msg := message{kind: kindAsk, head: []byte{kind}}
-	msg.add(request)
-	if err := msg.check(); err != nil {
-		return nil, err
-	}
-	return m.exchange(ctx, to, msg, false, sendNow)
+var _, _ ContextPeers = (*Mux)(nil), generationPeers{}
+
+func (p generationPeers) transport() rpc.Transport { return p.via }
+
+func (p generationPeers) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+	return p.mux.Call(p.via.WireID(group), to, request, response, body)
 }
 
-// exchange sends a message and returns the answer. If wait is true, it waits for a connection.
-func (m *Mux) exchange(ctx context.Context, to ServerID, msg message, wait bool, mode sendMode) ([]byte, error) {
-	m.mu.Lock()
-	l, closed := m.links[to], m.closed
-	m.mu.Unlock()
-	switch {
-	case closed:
-		return nil, ErrClosed
-	case l == nil:
-		return nil, &PeerError{Group: msg.group, Server: to, reason: ErrNoPeer}
-	}
-	s, err := l.session(ctx, wait)
-	if s != nil && msg.data {
-		s, err = s.awaitData(ctx)
-		mode = sendWithoutBlocking // its socket may stay full for longer than ctx allows
-	}
-	if err != nil {
-		return nil, err
-	}
-	if s == nil {
-		return nil, &PeerError{Group: msg.group, Server: to, reason: ErrNoPeer}
-	}
-	return s.exchange(ctx, msg, mode)
+func (p generationPeers) CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
+	return p.via.CallContext(ctx, group, to, request, response, body)
+}
+
+func (p generationPeers) Pipeline(group uint64, to ServerID) (hraft.AppendPipeline, error) {
+	return p.mux.Pipeline(group, to)
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/mux"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // watchedTrio is a partition with three replicas and the timers of a node. Their Muxes are connected by pipes, so it runs in simulated time.
@@ -27,7 +29,7 @@ type watchedTrio struct {
 	requests map[ServerID]requestCount      // by receiver
 	alter    func(corr uint32, kind *uint8) // changes the kind of a request, as its receiver sees it; may be nil
 
-	refuseRoles bool // the nodes do not know kindRole
+	refuseRoles bool // the nodes do not know rpc.KindRole
 }
 
 type requestCount struct{ answered, unanswered int }
@@ -178,16 +180,18 @@ func (c watchedConn) note(corr uint32, body []byte) {
 	w := c.trio
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	kind, payload, sum := &body[1], body[2:len(body)-sumBytes], body[len(body)-sumBytes:]
-	defer func() { binary.LittleEndian.PutUint32(sum, addSum(sumOf(corr, uint64(body[0]), *kind), payload)) }()
-	if *kind == kindRole {
+	kind, payload, sum := &body[1], body[2:len(body)-rpc.SumBytes], body[len(body)-rpc.SumBytes:]
+	defer func() {
+		binary.LittleEndian.PutUint32(sum, rpc.AddSum(rpc.SumOf(corr, uint64(body[0]), *kind), payload))
+	}()
+	if *kind == rpc.KindRole {
 		if w.refuseRoles {
 			*kind = unknownKind
 		}
 		return
 	}
 	n := w.requests[c.to]
-	if corr == noAnswer {
+	if corr == mux.NoAnswer {
 		n.unanswered++
 	} else {
 		n.answered++

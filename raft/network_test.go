@@ -12,6 +12,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -79,7 +80,7 @@ type port struct {
 func (p port) CallContext(ctx context.Context, _ uint64, to ServerID, request, response any, body io.Reader) error {
 	g, passed, ok := p.way(p.from, to)
 	if g == nil || !ok {
-		return &PeerError{Server: to, reason: ErrNoPeer}
+		return rpc.NewPeerError(0, to, ErrNoPeer)
 	}
 	if passed != nil {
 		passed(p.from, to, request)
@@ -134,10 +135,10 @@ func (p port) CallContext(ctx context.Context, _ uint64, to ServerID, request, r
 			*r = *a.response.(*RecordsResponse)
 		case *EntriesResponse:
 			*r = *a.response.(*EntriesResponse)
-		case *surveyResponse:
-			return decodeResponse(kindSurvey, encodeResponse(a.response), r)
-		case *ledResponse:
-			return decodeResponse(kindLed, encodeResponse(a.response), r)
+		case *rpc.SurveyResponse:
+			return rpc.DecodeResponse(rpc.KindSurvey, rpc.EncodeResponse(a.response), r)
+		case *rpc.LedResponse:
+			return rpc.DecodeResponse(rpc.KindLed, rpc.EncodeResponse(a.response), r)
 		case *ForwardResponse:
 		}
 		return nil

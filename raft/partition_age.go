@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -47,7 +48,7 @@ type aging struct {
 }
 
 type proposedMark struct {
-	ageMark
+	entryfmt.AgeMark
 	read time.Time
 }
 
@@ -73,13 +74,13 @@ func (p *Partition) AgedBelow(age time.Duration) storage.Offset {
 	}
 	reading := w.readingAt(time.Now())
 	young := sort.Search(len(w.marks), func(i int) bool {
-		_, has := coarsen(w.marks[i].at, reading)
+		_, has := coarsen(w.marks[i].At, reading)
 		return has <= age.Milliseconds()
 	})
 	if young == 0 {
 		return 0
 	}
-	return w.marks[young-1].end
+	return w.marks[young-1].End
 }
 
 // agedSegments returns the end of the segments below AgedBelow; 0 if age is 0. As rollBefore does, it first seals the
@@ -117,7 +118,7 @@ func (p *Partition) MarkAge(now time.Time, allowed func() bool) {
 	if !p.closed {
 		p.background.Go(func() {
 			defer p.aging.proposed.Store(nil)
-			_, _ = p.group.Propose(context.Background(), encodeAgeMark(m.ageMark)).Wait()
+			_, _ = p.group.Propose(context.Background(), entryfmt.EncodeAgeMark(m.AgeMark)).Wait()
 		})
 	}
 }
@@ -128,29 +129,29 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := p.state.ages.last()
-	unmarked := p.state.end > max(last.end, start) && p.state.time > now.Add(aheadAfter).UnixMilli()
-	if p.term == 0 || !unmarked && last.end <= start {
+	unmarked := p.state.end > max(last.End, start) && p.state.time > now.Add(aheadAfter).UnixMilli()
+	if p.term == 0 || !unmarked && last.End <= start {
 		return nil
 	}
-	m, w := &proposedMark{ageMark{end: last.end}, time.Now()}, p.aging.watch.Load()
+	m, w := &proposedMark{entryfmt.AgeMark{End: last.End}, time.Now()}, p.aging.watch.Load()
 	if w != nil {
-		m.at = w.readingAt(m.read)
+		m.At = w.readingAt(m.read)
 	}
 	if unmarked {
-		m.end = p.state.end
+		m.End = p.state.end
 		return m
 	}
 	// The uptime limits the pause too. Otherwise the stopwatch of a node that restarts every day would stand still.
-	if pause := min((m.at-last.at)/markShare, max(w.read.Sub(w.began), time.Minute).Milliseconds()); m.at-w.reading <= pause {
+	if pause := min((m.At-last.At)/markShare, max(w.read.Sub(w.began), time.Minute).Milliseconds()); m.At-w.reading <= pause {
 		return nil
 	}
 	return m
 }
 
 // applyAgeMark applies a committed mark. The FSM goroutine calls it.
-func (p *Partition) applyAgeMark(m ageMark) {
+func (p *Partition) applyAgeMark(m entryfmt.AgeMark) {
 	read := time.Now()
-	if own := p.aging.proposed.Load(); own != nil && own.ageMark == m && m.at >= p.state.ages.reading {
+	if own := p.aging.proposed.Load(); own != nil && own.AgeMark == m && m.At >= p.state.ages.reading {
 		read = own.read // otherwise the stopwatch would lose the duration of each commit
 	}
 	p.mu.Lock()

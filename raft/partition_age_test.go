@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -40,7 +41,7 @@ func (s *agingRaft) pass(d time.Duration) (marked bool) {
 	time.Sleep(d)
 	m := s.p.dueMark(s.p.cfg.Clock())
 	if m != nil {
-		partitionMachine{s.p}.Apply(storage.Entry{Payload: encodeAgeMark(m.ageMark)})
+		partitionMachine{s.p}.Apply(storage.Entry{Payload: entryfmt.EncodeAgeMark(m.AgeMark)})
 	}
 	return m != nil
 }
@@ -167,19 +168,19 @@ func TestAgeMarksMerge(t *testing.T) {
 
 func stateWithAges() *partitionState {
 	s := stateWithIDs([]byte("data"))
-	s.ages = ageMarks{marks: []ageMark{{3, 0}, {5, 100}}, reading: 120, stamp: 9}
+	s.ages = ageMarks{marks: []entryfmt.AgeMark{{End: 3, At: 0}, {End: 5, At: 100}}, reading: 120, stamp: 9}
 	return s
 }
 
 func TestAgeFormats(t *testing.T) {
-	entry, state := encodeAgeMark(ageMark{5, 100}), stateWithAges().encode()
-	if got := hex.EncodeToString(append(entry[:2:2], entry[entryHeaderBytes:]...)); got != "0508"+"0500000000000000"+"6400000000000000" {
+	entry, state := entryfmt.EncodeAgeMark(entryfmt.AgeMark{End: 5, At: 100}), stateWithAges().encode()
+	if got := hex.EncodeToString(append(entry[:2:2], entry[entryfmt.HeaderBytes:]...)); got != "0508"+"0500000000000000"+"6400000000000000" {
 		t.Errorf("the entry is %s", got)
 	}
 	if !bytes.Equal(state, append([]byte{7, 18, 120, 2, 3, 0, 2, 100}, stateWithIDs([]byte("data")).encode()...)) {
 		t.Errorf("the state is %x", state)
 	}
-	_, err := parseEntry(encodeAgeMark(ageMark{5, -1}))
+	_, err := entryfmt.Parse(entryfmt.EncodeAgeMark(entryfmt.AgeMark{End: 5, At: -1}))
 	wantErr(t, err, ErrFormat)
 }
 
@@ -191,8 +192,8 @@ func TestAgeAfterRestart(t *testing.T) {
 	p := n.partition().lead()
 	defer p.Close()
 	p.publish(&Pending{Count: 1}, batch(0, 0, 30))
-	for _, m := range []ageMark{{1, 0}, {1, 2 * time.Hour.Milliseconds()}} {
-		_, err := p.group.Propose(t.Context(), encodeAgeMark(m)).Wait()
+	for _, m := range []entryfmt.AgeMark{{End: 1, At: 0}, {End: 1, At: 2 * time.Hour.Milliseconds()}} {
+		_, err := p.group.Propose(t.Context(), entryfmt.EncodeAgeMark(m)).Wait()
 		must(t, err)
 	}
 	for range 2 {

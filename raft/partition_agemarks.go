@@ -4,28 +4,22 @@ import (
 	"encoding/binary"
 	"sort"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ageMark says that the records below end existed when the stopwatch (partition_age.go) showed at, in ms.
-type ageMark struct {
-	end storage.Offset
-	at  int64
-}
-
 // ageMarks is the replicated part of the stopwatch.
 type ageMarks struct {
-	marks   []ageMark // both fields ascend; readers share the slice, so it is replaced and never changed
-	reading int64     // of the last mark that was applied, also if that covered no new record
-	stamp   int64     // no marked record has a later time
+	marks   []entryfmt.AgeMark // both fields ascend; readers share the slice, so it is replaced and never changed
+	reading int64              // of the last mark that was applied, also if that covered no new record
+	stamp   int64              // no marked record has a later time
 }
 
 // These limits are part of the state machine.
 const (
 	// agePrecision bounds the state: an age may be too low by this share of it. A year takes about 2,500 marks.
 	agePrecision = 128
-	// maxReading is 35,000 years. Nothing overflows below it.
-	maxReading = 1 << 50
 )
 
 // coarsen rounds the reading of a mark up, the further the older it is, and returns its age. The age pauses before each
@@ -41,28 +35,28 @@ func coarsen(at, reading int64) (rounded, age int64) {
 }
 
 // last returns the mark of the newest records; zero if there is none.
-func (a *ageMarks) last() ageMark {
+func (a *ageMarks) last() entryfmt.AgeMark {
 	if len(a.marks) == 0 {
-		return ageMark{}
+		return entryfmt.AgeMark{}
 	}
 	return a.marks[len(a.marks)-1]
 }
 
 // age returns how old a record is at least at a reading, in ms.
 func (a *ageMarks) age(offset storage.Offset, reading int64) (ms int64, marked bool) {
-	if offset >= a.last().end {
+	if offset >= a.last().End {
 		return 0, false
 	}
-	i := sort.Search(len(a.marks), func(i int) bool { return a.marks[i].end > offset })
-	_, ms = coarsen(a.marks[i].at, reading)
+	i := sort.Search(len(a.marks), func(i int) bool { return a.marks[i].End > offset })
+	_, ms = coarsen(a.marks[i].At, reading)
 	return ms, true
 }
 
 // cover adds a mark at the current reading, and merges the marks that coarsen makes equal.
 func (a *ageMarks) cover(end storage.Offset) {
-	kept := make([]ageMark, 0, len(a.marks)+1)
-	add := func(m ageMark) {
-		if m.at, _ = coarsen(m.at, a.reading); len(kept) > 0 && kept[len(kept)-1].at == m.at {
+	kept := make([]entryfmt.AgeMark, 0, len(a.marks)+1)
+	add := func(m entryfmt.AgeMark) {
+		if m.At, _ = coarsen(m.At, a.reading); len(kept) > 0 && kept[len(kept)-1].At == m.At {
 			kept = kept[:len(kept)-1]
 		}
 		kept = append(kept, m)
@@ -70,7 +64,7 @@ func (a *ageMarks) cover(end storage.Offset) {
 	for _, m := range a.marks {
 		add(m)
 	}
-	add(ageMark{end, a.reading})
+	add(entryfmt.AgeMark{End: end, At: a.reading})
 	a.marks = kept
 }
 
@@ -78,33 +72,21 @@ func (a *ageMarks) cover(end storage.Offset) {
 func (s *partitionState) frozen() bool { return len(s.ages.marks) > 0 && s.ages.stamp == s.time }
 
 // mark applies an age mark. While the time is frozen, marks do for producers and ids what advance does otherwise.
-func (s *partitionState) mark(m ageMark) {
+func (s *partitionState) mark(m entryfmt.AgeMark) {
 	a := &s.ages
-	a.reading = max(a.reading, m.at)
-	if m.end = min(m.end, s.end); m.end <= a.last().end {
+	a.reading = max(a.reading, m.At)
+	if m.End = min(m.End, s.end); m.End <= a.last().End {
 		return
 	}
-	if gap := a.reading - a.last().at; s.frozen() {
+	if gap := a.reading - a.last().At; s.frozen() {
 		s.elapsed += min(gap, maxGap)
 		s.ids.advance(gap, func(id *storedID) int64 {
 			age, _ := a.age(id.offset, a.reading)
 			return age
 		})
 	}
-	a.cover(m.end)
+	a.cover(m.End)
 	a.stamp = s.time
-}
-
-// encodeAgeMark encodes the entry of a mark.
-func encodeAgeMark(m ageMark) []byte {
-	b := make([]byte, entryHeaderBytes, ageMarkBytes)
-	(&entryHeader{kind: kindAgeMark}).put(b)
-	return appendUint64s(b, uint64(m.end), uint64(m.at))
-}
-
-func ageMarkOf(payload []byte) ageMark {
-	b := payload[entryHeaderBytes:]
-	return ageMark{storage.Offset(binary.LittleEndian.Uint64(b)), int64(binary.LittleEndian.Uint64(b[8:]))}
 }
 
 // append encodes the marks as varints: Stamp (zig-zag) | Reading | how many there are | and for each: End | At, both
@@ -113,10 +95,10 @@ func (a *ageMarks) append(b []byte) []byte {
 	b = binary.AppendVarint(b, a.stamp)
 	b = binary.AppendUvarint(b, uint64(a.reading))
 	b = binary.AppendUvarint(b, uint64(len(a.marks)))
-	var before ageMark
+	var before entryfmt.AgeMark
 	for _, m := range a.marks {
-		b = binary.AppendUvarint(b, uint64(m.end-before.end))
-		b = binary.AppendUvarint(b, uint64(m.at-before.at))
+		b = binary.AppendUvarint(b, uint64(m.End-before.End))
+		b = binary.AppendUvarint(b, uint64(m.At-before.At))
 		before = m
 	}
 	return b
@@ -126,14 +108,14 @@ func (a *ageMarks) append(b []byte) []byte {
 func (a *ageMarks) decode(d *varints) error {
 	a.stamp, a.reading = d.signed(), int64(d.unsigned())
 	n := d.unsigned()
-	if d.bad || uint64(a.reading) > maxReading || n == 0 || n > uint64(len(d.b)/2) {
-		return malformed("partition state", "%d age marks up to %d ms in %d bytes", n, a.reading, len(d.b))
+	if d.bad || uint64(a.reading) > entryfmt.MaxReading || n == 0 || n > uint64(len(d.b)/2) {
+		return rpc.Malformed("partition state", "%d age marks up to %d ms in %d bytes", n, a.reading, len(d.b))
 	}
 	for range n {
 		before := a.last()
-		m := ageMark{before.end + storage.Offset(d.unsigned()), before.at + int64(d.unsigned())}
-		if d.bad || m.end <= before.end || m.at < before.at || m.at > a.reading {
-			return malformed("partition state", "an impossible age mark")
+		m := entryfmt.AgeMark{End: before.End + storage.Offset(d.unsigned()), At: before.At + int64(d.unsigned())}
+		if d.bad || m.End <= before.End || m.At < before.At || m.At > a.reading {
+			return rpc.Malformed("partition state", "an impossible age mark")
 		}
 		a.marks = append(a.marks, m)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -29,22 +30,22 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 		p.cfg.Advanced()
 		return nil
 	}
-	h, err := parseHeader(e.Payload)
+	h, err := entryfmt.ParseHeader(e.Payload)
 	if err != nil {
 		// StoreLogs never stores such an entry.
 		p.group.fail(err)
 		return nil
 	}
 	switch {
-	case h.kind == kindLogStart:
-		p.applyLogStart(logStart(e.Payload))
-	case h.kind == kindAgeMark:
-		p.applyAgeMark(ageMarkOf(e.Payload))
-	case h.kind == kindControl:
-		if err := p.cfg.Attachment.Apply(e.Payload[entryHeaderBytes:]); err != nil {
+	case h.Kind == entryfmt.KindLogStart:
+		p.applyLogStart(entryfmt.LogStart(e.Payload))
+	case h.Kind == entryfmt.KindAgeMark:
+		p.applyAgeMark(entryfmt.AgeMarkOf(e.Payload))
+	case h.Kind == entryfmt.KindControl:
+		if err := p.cfg.Attachment.Apply(e.Payload[entryfmt.HeaderBytes:]); err != nil {
 			p.group.fail(fmt.Errorf("raft: the control entry at index %d: %w", e.Index, err))
 		}
-	case h.kind == kindRestored:
+	case h.Kind == entryfmt.KindRestored:
 		if e.Records > 0 {
 			p.applyRestored(e, h)
 		}
@@ -66,9 +67,9 @@ type sequenceRun struct {
 
 // applyData applies an entry with records. It first submits the next entry to raft, so that the disk is not idle, unless that entry waits
 // for more batches (producerWait). Then it updates the producer table, and then it answers the batches.
-func (p *Partition) applyData(e storage.Entry, h entryHeader) {
+func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.mu.Lock()
-	o := p.takeLocked(h.term, h.number)
+	o := p.takeLocked(h.Term, h.Number)
 	if o != nil {
 		p.recordLatencyLocked(time.Since(o.sealed))
 		p.startWaitLocked(o)
@@ -85,9 +86,9 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		}
 	}
 	p.sequences, p.sums = p.sequences[:0], p.sums[:0]
-	offset, rest, summed := e.Base, e.Payload[entryHeaderBytes:entryHeaderBytes+int(h.region)], true
-	for i := range int(h.batches) {
-		d := descriptor(e.Payload, h, i)
+	offset, rest, summed := e.Base, e.Payload[entryfmt.HeaderBytes:entryfmt.HeaderBytes+int(h.Region)], true
+	for i := range int(h.Batches) {
+		d := entryfmt.DescriptorAt(e.Payload, h, i)
 		size, sum, ok := firstBatch(rest)
 		if ok {
 			rest = rest[size:]
@@ -108,7 +109,7 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 	}
 
 	p.mu.Lock()
-	p.state.advance(h.time)
+	p.state.advance(h.Time)
 	sums := p.sums
 	for _, r := range p.sequences {
 		var of []batchSum
@@ -126,7 +127,7 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		}
 	}
 	p.state.table.expire(p.state.elapsed)
-	if h.kind.hasIDs() {
+	if h.Kind.HasIDs() {
 		p.applyIDsLocked(e, h)
 	}
 	p.setEndLocked(e)

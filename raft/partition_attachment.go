@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -84,7 +85,7 @@ func (p *Partition) control(data []byte, frees bool) error {
 	if len(data) == 0 || len(data) > MaxEntryBytes {
 		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, len(data), MaxEntryBytes)
 	}
-	entry := encodeControl(data)
+	entry := entryfmt.EncodeControl(data)
 	for began := time.Now(); ; time.Sleep(transferRetry) {
 		if !p.IsLeader() {
 			return p.group.notLeader()
@@ -99,11 +100,4 @@ func (p *Partition) control(data []byte, frees bool) error {
 			return err
 		}
 	}
-}
-
-// encodeControl encodes a control entry.
-func encodeControl(data []byte) []byte {
-	b := make([]byte, entryHeaderBytes, entryHeaderBytes+len(data))
-	(&entryHeader{kind: kindControl}).put(b)
-	return append(b, data...)
 }

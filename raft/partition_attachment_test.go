@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -161,7 +162,7 @@ func TestControlVersions(t *testing.T) {
 	old := state.encode()
 	state.attached = []byte("positions")
 	b := state.encode()
-	if encodeLogStart(1)[0] != 1 || sealed(1, 1, 0, 1)[0] != 1 || encodeControl([]byte("a"))[0] != 2 || old[0] != 3 || b[0] != 4 {
+	if entryfmt.EncodeLogStart(1)[0] != 1 || sealed(1, 1, 0, 1)[0] != 1 || entryfmt.EncodeControl([]byte("a"))[0] != 2 || old[0] != 3 || b[0] != 4 {
 		t.Fatal("a wrong version")
 	}
 	got, err := decodeState(b, defaultLimits)
@@ -175,10 +176,10 @@ func TestControlVersions(t *testing.T) {
 	wantErr(t, err, storage.ErrVersion)
 	wantErr(t, noAttachment{}.Restore([]byte("positions")), errNoAttachment)
 
-	entry := encodeControl([]byte("a"))
-	entry[0] = maxEntryVersion + 1
-	_, err = parseEntry(entry)
+	entry := entryfmt.EncodeControl([]byte("a"))
+	entry[0] = entryfmt.MaxEntryVersion + 1
+	_, err = entryfmt.Parse(entry)
 	wantErr(t, err, storage.ErrVersion)
-	_, err = parseEntry(encodeControl(nil))
+	_, err = entryfmt.Parse(entryfmt.EncodeControl(nil))
 	wantErr(t, err, ErrFormat)
 }

@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -20,7 +21,7 @@ type outgoing struct {
 	buf       []byte // room for the header, and the batches; the whole entry once it is sealed
 	pendings  []*Pending
 	waiters   []duplicate // batches that get their answer together with the entry, and are not in it
-	ids       []entryID
+	ids       []entryfmt.ID
 	window    int64 // for how long the partition shall keep ids, in ms; 0: no batch says so
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
@@ -107,7 +108,7 @@ func (p *Partition) nextLocked() *outgoing {
 		p.open = nil
 	}
 	if o != nil {
-		p.queued -= int64(len(o.buf) - entryHeaderBytes)
+		p.queued -= int64(len(o.buf) - entryfmt.HeaderBytes)
 	}
 	return o
 }
@@ -117,24 +118,24 @@ func (p *Partition) sealLocked(o *outgoing) {
 	p.number++
 	p.stamp = max(p.stamp, p.cfg.Clock().UnixMilli())
 	o.term, o.number, o.sealed = p.term, p.number, time.Now()
-	h := entryHeader{
-		kind: kindData, term: p.term, number: p.number, follows: p.number - 1,
-		batches: uint32(len(o.pendings)), records: uint32(o.records),
-		time: p.stamp, region: uint32(len(o.buf) - entryHeaderBytes),
+	h := entryfmt.Header{
+		Kind: entryfmt.KindData, Term: p.term, Number: p.number, Follows: p.number - 1,
+		Batches: uint32(len(o.pendings)), Records: uint32(o.records),
+		Time: p.stamp, Region: uint32(len(o.buf) - entryfmt.HeaderBytes),
 	}
 	for _, pend := range o.pendings {
-		o.buf = appendDescriptor(o.buf, Descriptor{Producer: pend.Producer, Epoch: pend.Epoch, Sequence: pend.Sequence, Count: pend.Count})
+		o.buf = entryfmt.AppendDescriptor(o.buf, Descriptor{Producer: pend.Producer, Epoch: pend.Epoch, Sequence: pend.Sequence, Count: pend.Count})
 	}
 	if len(o.ids) > 0 {
-		h.kind = kindIDs
+		h.Kind = entryfmt.KindIDs
 		for _, id := range o.ids {
-			o.buf = appendEntryID(o.buf, id)
+			o.buf = entryfmt.AppendID(o.buf, id)
 		}
 		if o.ids = nil; o.window > 0 {
-			h.kind, o.buf = kindWindow, binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
+			h.Kind, o.buf = entryfmt.KindWindow, binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
 		}
 	}
-	h.put(o.buf)
+	h.Put(o.buf)
 	o.buf = p.size.fit(o.buf)
 }
 
@@ -180,11 +181,11 @@ func (p *Partition) removeLocked(i int) {
 }
 
 // void marks an entry in flight that was committed without records. The FSM goroutine calls it.
-func (p *Partition) void(h entryHeader) {
+func (p *Partition) void(h entryfmt.Header) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.inFlight {
-		if o.term == h.term && o.number == h.number {
+		if o.term == h.Term && o.number == h.Number {
 			o.refused = true
 			p.retryRefusedLocked()
 			return

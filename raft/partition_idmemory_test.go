@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -67,13 +68,13 @@ func TestWarningOfFullIDWindow(t *testing.T) {
 	for range MaxIDs - 1 {
 		p.state.ids.add(storedID{})
 	}
-	entry := storage.Entry{Payload: appendEntryID(make([]byte, entryHeaderBytes), entryID{})}
+	entry := storage.Entry{Payload: entryfmt.AppendID(make([]byte, entryfmt.HeaderBytes), entryfmt.ID{})}
 	for _, step := range []struct {
 		at       time.Duration
 		warnings int
 	}{{0, 0}, {0, 1}, {time.Minute, 1}, {time.Hour, 2}, {2 * time.Hour, 2}} {
 		p.state.time = step.at.Milliseconds()
-		if p.applyIDsLocked(entry, entryHeader{}); logs.Len() != step.warnings {
+		if p.applyIDsLocked(entry, entryfmt.Header{}); logs.Len() != step.warnings {
 			t.Errorf("%d warnings at %v, want %d", logs.Len(), step.at, step.warnings)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -144,19 +146,19 @@ func (w *idWindow) append(b []byte) []byte {
 func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	if timed {
 		if w.keep = int64(d.unsigned()); w.keep <= 0 {
-			return malformed("partition state", "ids are kept for %d ms", w.keep)
+			return rpc.Malformed("partition state", "ids are kept for %d ms", w.keep)
 		}
 	}
 	w.clock = int64(d.unsigned())
 	n := d.unsigned()
 	if d.bad || n == 0 || n > MaxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
-		return malformed("partition state", "%d ids in %d bytes", n, len(d.b))
+		return rpc.Malformed("partition state", "%d ids in %d bytes", n, len(d.b))
 	}
 	var s storedID
 	for range n {
 		clock, offset := s.clock+int64(d.unsigned()), s.offset+storage.Offset(d.unsigned())
 		if d.bad || len(d.b) < wire.IDBytes || clock < s.clock || clock > w.clock || offset < s.offset {
-			return malformed("partition state", "an impossible id")
+			return rpc.Malformed("partition state", "an impossible id")
 		}
 		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock, time: s.time}
 		if d.b = d.b[wire.IDBytes:]; timed {
@@ -170,45 +172,20 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	return nil
 }
 
-// entryID is the id of one record of an entry.
-type entryID struct {
-	record uint32 // number of records before it in the entry
-	id     wire.ID
-}
-
-func appendEntryID(b []byte, e entryID) []byte {
-	return append(binary.LittleEndian.AppendUint32(b, e.record), e.id[:]...)
-}
-
-// entryIDs returns the encoded ids of an entry that parseHeader accepted.
-func entryIDs(payload []byte, h entryHeader) []byte {
-	return payload[entryHeaderBytes+int(h.region)+descriptorBytes*int(h.batches) : len(payload)-h.kind.windowBytes()]
-}
-
-// entryWindow returns the window at the end of an entry of kindWindow, in ms.
-func entryWindow(payload []byte) int64 {
-	return int64(binary.LittleEndian.Uint64(payload[len(payload)-kindWindow.windowBytes():]))
-}
-
-// nextEntryID decodes the first of the ids b.
-func nextEntryID(b []byte) (e entryID, rest []byte) {
-	return entryID{binary.LittleEndian.Uint32(b), wire.ID(b[4:])}, b[entryIDBytes:]
-}
-
 // applyIDsLocked adds the ids of an entry to the window.
-func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
-	if h.kind == kindWindow {
+func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
+	if h.Kind == entryfmt.KindWindow {
 		if p.state.ids.keep == 0 { // until now, the times depended on when the replica had last read a snapshot
 			p.state.ids.estimateTimes(p.state.time)
 		}
-		p.state.ids.keep = entryWindow(e.Payload)
+		p.state.ids.keep = entryfmt.Window(e.Payload)
 	}
-	for ids := entryIDs(e.Payload, h); len(ids) > 0; {
-		var next entryID
-		next, ids = nextEntryID(ids)
+	for ids := entryfmt.IDs(e.Payload, h); len(ids) > 0; {
+		var next entryfmt.ID
+		next, ids = entryfmt.NextID(ids)
 		p.warnOfFullWindowLocked()
-		p.state.ids.add(storedID{id: next.id, offset: e.Base + storage.Offset(next.record), clock: p.state.ids.clock, time: p.state.time})
-		delete(p.claimed, next.id)
+		p.state.ids.add(storedID{id: next.Id, offset: e.Base + storage.Offset(next.Record), clock: p.state.ids.clock, time: p.state.time})
+		delete(p.claimed, next.Id)
 	}
 	if len(p.claimed) == 0 {
 		p.claimed = nil // a map never shrinks
@@ -300,7 +277,7 @@ func (p *Partition) releaseLocked(ids []byte) {
 func (o *outgoing) addIDs(ids []byte) {
 	for i := 0; i < len(ids); i += wire.IDBytes {
 		if id := wire.ID(ids[i:]); id != (wire.ID{}) {
-			o.ids = append(o.ids, entryID{uint32(o.records) + uint32(i/wire.IDBytes), id})
+			o.ids = append(o.ids, entryfmt.ID{Record: uint32(o.records) + uint32(i/wire.IDBytes), Id: id})
 		}
 	}
 }

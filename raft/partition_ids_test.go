@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -249,15 +250,15 @@ func TestIDsProperty(t *testing.T) {
 			if e.Records == 0 {
 				continue
 			}
-			h, err := parseEntry(e.Payload)
+			h, err := entryfmt.Parse(e.Payload)
 			must(t, err)
-			for ids := entryIDs(e.Payload, h); len(ids) > 0; {
-				var id entryID
-				id, ids = nextEntryID(ids)
-				if before, twice := found[id.id]; twice {
-					rt.Fatalf("an id is at %d and %d", before, e.Base+storage.Offset(id.record))
+			for ids := entryfmt.IDs(e.Payload, h); len(ids) > 0; {
+				var id entryfmt.ID
+				id, ids = entryfmt.NextID(ids)
+				if before, twice := found[id.Id]; twice {
+					rt.Fatalf("an id is at %d and %d", before, e.Base+storage.Offset(id.Record))
 				}
-				found[id.id] = e.Base + storage.Offset(id.record)
+				found[id.Id] = e.Base + storage.Offset(id.Record)
 			}
 		}
 		for id, offset := range stored {

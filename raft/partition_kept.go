@@ -2,60 +2,21 @@ package raft
 
 import (
 	"encoding/binary"
-	"iter"
 	"slices"
 	"sync"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A partition that removes single records rewrites its settled entries (storage.Log.Rewrite). What is left of an entry
-// has no header and no descriptors, because raft never sees it again:
-//
-//	Version u8 = 2 | Kind u8 = 4 | Batches u32 | the batches, back to back
-//
-// A batch that lost some of its records has AttrFiltered. An entry that lost whole batches in its middle becomes several parts. So the
-// batches of each part have consecutive offsets.
 const (
-	keptVersion     = 2
-	kindKept        = 4
-	keptHeaderBytes = 6
-
 	// partBytes is about the largest size of a part with several batches. With small parts, a single record can be read quickly.
 	partBytes = 4 << 10
 
 	batchCount = 10 // where a batch has its number of records (proto/wire)
 )
-
-func isKept(payload []byte) bool {
-	return len(payload) >= keptHeaderBytes && payload[0] == keptVersion && payload[1] == kindKept
-}
-
-// keptDescriptors describes the batches of a part of an entry. Their producers are no longer known.
-func keptDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
-	var all []Descriptor
-	offset := e.Base
-	for rest := e.Payload[keptHeaderBytes:]; len(rest) > 0; {
-		b, err := wire.ParseBatch(rest)
-		if err != nil {
-			return nil, malformed("entry", "batch at offset %d: %v", offset, err)
-		}
-		all = append(all, Descriptor{Sequence: b.Sequence, Count: b.Span, Offset: offset})
-		offset += storage.Offset(b.Span)
-		rest = rest[len(b.Bytes):]
-	}
-	if offset != e.Base+storage.Offset(e.Records) || len(all) != BatchCount(e) {
-		return nil, malformed("entry", "%d batches with %d offsets, but the log says %d", len(all), offset-e.Base, e.Records)
-	}
-	return func(yield func(Descriptor) bool) {
-		for _, d := range all {
-			if !yield(d) {
-				return
-			}
-		}
-	}, nil
-}
 
 // thinBuffers holds the raw records of a batch, and what is left of an entry.
 type thinBuffers struct{ raw, out []byte }
@@ -100,12 +61,12 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 	for rest := Batches(e); len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
-			return malformed("entry", "batch at offset %d: %v", offset, err)
+			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
 		rest = rest[len(b.Bytes):]
 		raw, err := o.unpack(&b)
 		if err != nil {
-			return malformed("entry", "batch at offset %d: %v", offset, err)
+			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
 		before, all := len(out), t.All
 		keep := func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) }
@@ -116,7 +77,7 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 		})
 		switch {
 		case err != nil:
-			return malformed("entry", "batch at offset %d: %v", offset, err)
+			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		case len(out) == before: // nothing is left of the batch
 			if err := end(); err != nil {
 				return err
@@ -143,7 +104,9 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 	return end()
 }
 
-func newPart(b []byte) []byte { return append(b[:0], keptVersion, kindKept, 0, 0, 0, 0) }
+func newPart(b []byte) []byte {
+	return append(b[:0], entryfmt.KeptVersion, entryfmt.KindKept, 0, 0, 0, 0)
+}
 
 // Records calls visit for each record of an entry, with its offset. The record is valid only until visit returns. Error: ErrFormat.
 func Records(e storage.Entry, visit func(storage.Offset, *wire.Record)) error {
@@ -216,7 +179,7 @@ func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, e
 			more, err = visit(offset, &b)
 		}
 		if err != nil {
-			return malformed("entry", "batch at offset %d: %v", offset, err)
+			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
 		if !more {
 			return nil
@@ -229,13 +192,13 @@ func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, e
 
 // EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error: ErrFormat.
 func EntryOf(run *wire.Run) (storage.Entry, error) {
-	payload := append(make([]byte, 0, keptHeaderBytes+len(run.Batches)), keptVersion, kindKept, 0, 0, 0, 0)
+	payload := append(make([]byte, 0, entryfmt.KeptHeaderBytes+len(run.Batches)), entryfmt.KeptVersion, entryfmt.KindKept, 0, 0, 0, 0)
 	e := storage.Entry{Base: storage.Offset(run.Base), Term: storage.Term(run.Epoch), Time: int64(run.Time), Payload: append(payload, run.Batches...)}
 	batches := uint32(0)
 	for rest := run.Batches; len(rest) > 0; batches++ {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
-			return storage.Entry{}, malformed("entry", "batch at offset %d: %v", run.Base+uint64(e.Records), err)
+			return storage.Entry{}, rpc.Malformed("entry", "batch at offset %d: %v", run.Base+uint64(e.Records), err)
 		}
 		e.Records += uint32(b.Span)
 		rest = rest[len(b.Bytes):]

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -108,7 +109,7 @@ func (p *Partition) forgetKeysLocked() {
 // batch. If one of them is in the way, waits is true: the batch will be refused as soon as that record is committed.
 func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *Keys) (waits bool, err error) {
 	if keys == nil || len(keys.Records) != 1 {
-		return false, malformed("batch", "a condition on a key, and no key")
+		return false, rpc.Malformed("batch", "a condition on a key, and no key")
 	}
 	if c.OnlyHere && keys.Scattered {
 		return false, &KeyError{Newest: keys.Stored}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -71,7 +73,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		return fmt.Errorf("%w: a batch of %d bytes, limit %d", ErrTooLarge, len(b), MaxEntryBytes)
 	}
 	if pend.Count == 0 {
-		return malformed("batch", "no records")
+		return rpc.Malformed("batch", "no records")
 	}
 	if err := p.to.Failed(); err != nil {
 		return err
@@ -313,7 +315,7 @@ func (p *Partition) retryAfterLocked() time.Duration {
 // into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
 func (p *Partition) gatherLocked(pend *Pending, b []byte, ids int) *outgoing {
 	o := p.open
-	if o != nil && (len(o.buf)-entryHeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
+	if o != nil && (len(o.buf)-entryfmt.HeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
 		o.records+uint64(pend.Count) > maxRecords || len(o.ids)+ids > maxEntryIDs) {
 		p.full = append(p.full, o)
 		o = nil
@@ -330,7 +332,7 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, ids int) *outgoing {
 		o.buf = p.size.buffer(len(b))
 		p.open = o
 	}
-	o.buf = grow(o.buf, len(b), descriptorBytes*(len(o.pendings)+1))
+	o.buf = grow(o.buf, len(b), entryfmt.DescriptorBytes*(len(o.pendings)+1))
 	o.buf = append(o.buf, b...)
 	o.pendings = append(o.pendings, pend)
 	p.queued += int64(len(b))
@@ -351,13 +353,13 @@ const minBuffer = 512
 
 // buffer returns a buffer for a header, a first batch of n bytes, and more batches up to the size of recent entries.
 func (s *sizeHint) buffer(n int) []byte {
-	need := entryHeaderBytes + n + descriptorBytes
+	need := entryfmt.HeaderBytes + n + entryfmt.DescriptorBytes
 	if b := s.spare; cap(b) >= need {
 		s.spare = nil
-		return b[:entryHeaderBytes]
+		return b[:entryfmt.HeaderBytes]
 	}
-	c := min(s.bytes+s.bytes/8, entryHeaderBytes+MaxEntryBytes+MaxEntryBytes/8)
-	return make([]byte, entryHeaderBytes, max(minBuffer, need, c))
+	c := min(s.bytes+s.bytes/8, entryfmt.HeaderBytes+MaxEntryBytes+MaxEntryBytes/8)
+	return make([]byte, entryfmt.HeaderBytes, max(minBuffer, need, c))
 }
 
 // grow makes room to append n bytes and then tail bytes. If it must copy, it at least doubles the capacity.

@@ -3,80 +3,21 @@ package raft
 import (
 	"context"
 	"fmt"
-	"iter"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
-
-// A restored entry (kind 6) holds records that were copied from another log, with the offsets and the broker time that they had there. It has the
-// header of a data entry, with these differences: ProposerTerm and Follows are 0, Number is the offset of its first record, and Records counts
-// offsets. If the batches cover fewer offsets, the others, at the end, belong to records that were removed from the other log: they stay free.
-// There are no descriptors, as the producers are not known.
-//
-// The log gives a restored entry its offsets only if the log ends exactly at Number. Otherwise the entry is void, in the same way on every replica.
-// So an entry that is proposed again, because its outcome was unknown, changes nothing.
-
-// maxRestoredBytes is the largest size of the batches in a restored entry. A batch that lost records can be larger than MaxEntryBytes.
-const maxRestoredBytes = wire.MaxFilteredBatch
 
 // maxRestoredOffsets is how far one call of Restore may move the end of a partition. Free offsets take entries too, one for each maxRecords of
 // them, and all are made before the first is proposed. A million records a second reach this limit after nine years.
 const maxRestoredOffsets = 1 << 48
 
-// restoredEntry encodes a restored entry.
-func restoredEntry(base storage.Offset, offsets uint32, time int64, batches int, region []byte) []byte {
-	b := make([]byte, entryHeaderBytes, entryHeaderBytes+len(region))
-	h := entryHeader{kind: kindRestored, number: uint64(base), batches: uint32(batches), records: offsets, time: time, region: uint32(len(region))}
-	h.put(b)
-	return append(b, region...)
-}
-
-// checkRestored checks that the batches of a restored entry are whole and have no more offsets than the entry.
-func checkRestored(b []byte, h entryHeader) error {
-	batches, offsets := uint32(0), uint64(0)
-	for rest := b[entryHeaderBytes:]; len(rest) > 0; {
-		one, err := wire.ParseBatch(rest)
-		if err != nil {
-			return malformed("entry", "restored batch: %v", err)
-		}
-		batches++
-		offsets += uint64(one.Span)
-		rest = rest[len(one.Bytes):]
-	}
-	if batches != h.batches || offsets > uint64(h.records) {
-		return malformed("entry", "%d restored batches with %d offsets, but the header says %d and %d", batches, offsets, h.batches, h.records)
-	}
-	return nil
-}
-
-// restoredDescriptors describes the batches of a restored entry. Their producers are not known.
-func restoredDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
-	h, err := parseEntry(e.Payload)
-	if err == nil && h.records != e.Records {
-		err = malformed("entry", "the log says %d records, but the entry says %d", e.Records, h.records)
-	}
-	return func(yield func(Descriptor) bool) {
-		offset := e.Base
-		for rest := e.Payload[entryHeaderBytes:]; len(rest) > 0; {
-			b, err := wire.ParseBatch(rest)
-			if err != nil || !yield(Descriptor{Sequence: b.Sequence, Count: b.Span, Offset: offset}) {
-				return
-			}
-			offset += storage.Offset(b.Span)
-			rest = rest[len(b.Bytes):]
-		}
-	}, err
-}
-
-func isRestored(payload []byte) bool {
-	return len(payload) >= entryHeaderBytes && entryKind(payload[1]) == kindRestored && payload[0] == kindRestored.version()
-}
-
 // applyRestored applies a restored entry that has its offsets.
-func (p *Partition) applyRestored(e storage.Entry, h entryHeader) {
+func (p *Partition) applyRestored(e storage.Entry, h entryfmt.Header) {
 	p.mu.Lock()
-	p.state.advance(h.time)
+	p.state.advance(h.Time)
 	p.setEndLocked(e)
 	p.tail = max(p.tail, p.state.end)
 	p.mu.Unlock()
@@ -87,7 +28,7 @@ func (p *Partition) applyRestored(e storage.Entry, h entryHeader) {
 // Restore appends records with the offsets, times and bytes that they had in another log. runs are in the order of their offsets. The partition
 // must end at the first offset that is missing: Restore skips batches below its end. Offsets up to end that no batch covers stay free.
 //
-// Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry (see above), so a call whose
+// Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry (internal/entryfmt/restored.go), so a call whose
 // outcome is unknown can be repeated. It works only on the leader and waits for the commit. It returns where the partition ends.
 //
 // Errors: ErrFormat for batches that cannot be stored, times that go back, and offsets more than 2^48 above the end; ErrNotLeader,
@@ -141,7 +82,7 @@ func (r *restoring) add(run *wire.Run) error {
 			err = b.Verify()
 		}
 		if err != nil {
-			return malformed("batch", "at offset %d: %v", offset, err)
+			return rpc.Malformed("batch", "at offset %d: %v", offset, err)
 		}
 		rest = rest[len(b.Bytes):]
 		from := offset
@@ -150,9 +91,9 @@ func (r *restoring) add(run *wire.Run) error {
 		case offset <= r.at:
 			continue
 		case from < r.at:
-			return malformed("batch", "offset %d is in the middle of the batch at %d", r.at, from)
+			return rpc.Malformed("batch", "offset %d is in the middle of the batch at %d", r.at, from)
 		case int64(run.Time) < r.time:
-			return malformed("batch", "at offset %d: the time %d is below %d", from, run.Time, r.time)
+			return rpc.Malformed("batch", "at offset %d: the time %d is below %d", from, run.Time, r.time)
 		}
 		if err := r.skipTo(from); err != nil {
 			return err
@@ -171,7 +112,7 @@ func (r *restoring) add(run *wire.Run) error {
 // skipTo leaves the offsets below to free. They belong to the entry that is being filled, which ends there.
 func (r *restoring) skipTo(to storage.Offset) error {
 	if to > r.limit {
-		return malformed("offset", "%d is too far above the end of the partition: this call can reach %d", to, r.limit)
+		return rpc.Malformed("offset", "%d is too far above the end of the partition: this call can reach %d", to, r.limit)
 	}
 	for to > r.at {
 		r.at = min(to, r.base+maxRecords)
@@ -183,7 +124,7 @@ func (r *restoring) skipTo(to storage.Offset) error {
 // seal ends the entry that is being filled.
 func (r *restoring) seal() {
 	if r.at > r.base {
-		r.entries = append(r.entries, restoredEntry(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
+		r.entries = append(r.entries, entryfmt.EncodeRestored(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
 	}
 	r.base, r.batches, r.region = r.at, 0, nil
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -67,7 +68,7 @@ func TestRestore(t *testing.T) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	// An entry that comes late has no offsets: here one that leaves out offsets.
-	_, err := p.Group().Propose(t.Context(), restoredEntry(far+21, 2, 300, 1, restoredRun(t, 0, 0, 1).Batches)).Wait()
+	_, err := p.Group().Propose(t.Context(), entryfmt.EncodeRestored(far+21, 2, 300, 1, restoredRun(t, 0, 0, 1).Batches)).Wait()
 	must(t, err)
 	for i := range uint64(3) {
 		if pend := p.publish(&Pending{Producer: 9, Sequence: i, Count: 1}, batch(9, i, 100)); pend.Err != nil || uint64(pend.Offset) != far+20+i {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -74,7 +75,7 @@ func (p *Partition) DeleteBelow(to storage.Offset) error {
 			p.group.takeSnapshot(r)
 		}
 	}
-	if _, err := p.group.Propose(context.Background(), encodeLogStart(to)).Wait(); err != nil {
+	if _, err := p.group.Propose(context.Background(), entryfmt.EncodeLogStart(to)).Wait(); err != nil {
 		return fmt.Errorf("raft: moving the log start of group %d to %d: %w", p.cfg.ID, to, err)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -119,11 +120,11 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 			return nil, err
 		}
 		if b = d.b; len(b) == 0 || b[0] < stateVersion || b[0] > windowVersion {
-			return nil, malformed("partition state", "no state follows the age marks")
+			return nil, rpc.Malformed("partition state", "no state follows the age marks")
 		}
 	}
 	if len(b) < stateFixedBytes {
-		return nil, malformed("partition state", "%d bytes", len(b))
+		return nil, rpc.Malformed("partition state", "%d bytes", len(b))
 	}
 	if b[0] < stateVersion-1 || b[0] > windowVersion {
 		return nil, &VersionError{What: "partition state", Version: b[0], Reads: agesVersion}
@@ -136,7 +137,7 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	n := binary.LittleEndian.Uint32(b[41:])
 	d := varints{b: b[stateFixedBytes:]}
 	if uint64(n) > uint64(len(d.b)/minProducer) {
-		return nil, malformed("partition state", "%d producers in %d bytes", n, len(d.b))
+		return nil, rpc.Malformed("partition state", "%d producers in %d bytes", n, len(d.b))
 	}
 	for range n {
 		p, err := decodeProducer(&d)
@@ -147,7 +148,7 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 			return nil, err
 		}
 		if s.table.producers[p.id] != nil {
-			return nil, malformed("partition state", "producer %d twice", p.id)
+			return nil, rpc.Malformed("partition state", "producer %d twice", p.id)
 		}
 		s.table.producers[p.id] = p
 		s.table.ranges += len(p.ranges)
@@ -161,10 +162,10 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	if b[0] >= attachedVersion && len(d.b) > 0 {
 		s.attached, d.b = d.b, nil
 	} else if b[0] == attachedVersion {
-		return nil, malformed("partition state", "the state of the attachment is missing")
+		return nil, rpc.Malformed("partition state", "the state of the attachment is missing")
 	}
 	if d.bad || len(d.b) != 0 {
-		return nil, malformed("partition state", "there are bytes after the last producer")
+		return nil, rpc.Malformed("partition state", "there are bytes after the last producer")
 	}
 	return s, nil
 }
@@ -175,7 +176,7 @@ func decodeProducer(d *varints) (*producer, error) {
 	p.epoch, p.next, p.last = uint16(epoch), d.unsigned(), d.signed()
 	n := d.unsigned()
 	if d.bad || p.id == 0 || epoch > 0xffff || n > maxRanges || n > uint64(len(d.b)/minRange) {
-		return nil, malformed("partition state", "impossible producer %d", p.id)
+		return nil, rpc.Malformed("partition state", "impossible producer %d", p.id)
 	}
 	p.ranges = make([]seqRange, 0, n)
 	var before seqRange
@@ -187,13 +188,13 @@ func decodeProducer(d *varints) (*producer, error) {
 			term:     before.term + storage.Term(d.signed()),
 		}
 		if d.bad || r.count == 0 || r.sequence < before.end() || r.end() < r.sequence {
-			return nil, malformed("partition state", "impossible range of producer %d", p.id)
+			return nil, rpc.Malformed("partition state", "impossible range of producer %d", p.id)
 		}
 		p.ranges = append(p.ranges, r)
 		before = r
 	}
 	if n == 0 || before.end() != p.next {
-		return nil, malformed("partition state", "producer %d ends at %d, its ranges at %d", p.id, p.next, before.end())
+		return nil, rpc.Malformed("partition state", "producer %d ends at %d, its ranges at %d", p.id, p.next, before.end())
 	}
 	return p, nil
 }
@@ -201,20 +202,20 @@ func decodeProducer(d *varints) (*producer, error) {
 func (p *producer) decodeSums(d *varints) error {
 	n := d.unsigned()
 	if n > maxSums || n > uint64(len(d.b)/minSum) {
-		return malformed("partition state", "producer %d has %d checksums in %d bytes", p.id, n, len(d.b))
+		return rpc.Malformed("partition state", "producer %d has %d checksums in %d bytes", p.id, n, len(d.b))
 	}
 	var sum uint64
 	for range n {
 		count := d.unsigned()
 		if d.bad || count == 0 || count > math.MaxUint32 || len(d.b) < 4 {
-			return malformed("partition state", "impossible checksum of producer %d", p.id)
+			return rpc.Malformed("partition state", "impossible checksum of producer %d", p.id)
 		}
 		p.sums = append(p.sums, batchSum{uint32(count), binary.LittleEndian.Uint32(d.b)})
 		d.b = d.b[4:]
 		sum += count
 	}
 	if sum > p.next {
-		return malformed("partition state", "producer %d ends at %d, after checksums of %d records", p.id, p.next, sum)
+		return rpc.Malformed("partition state", "producer %d ends at %d, after checksums of %d records", p.id, p.next, sum)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 )
 
 // An id counts for exactly its window: in a busy partition and in an idle one, and also after the replica has read a snapshot.
@@ -59,9 +60,9 @@ func TestIDWindowFormats(t *testing.T) {
 		if want := map[bool][2]byte{false: {2, 5}, true: {4, 6}}[keep]; [2]byte{e.Payload[0], state[0]} != want {
 			t.Errorf("the entry has version %d and the state %d, want %d", e.Payload[0], state[0], want)
 		}
-		_, err := parseEntry(e.Payload)
+		_, err := entryfmt.Parse(e.Payload)
 		must(t, err)
-		if _, err := parseEntry(append(bytes.Clone(e.Payload[:len(e.Payload)-8]), make([]byte, 8)...)); keep && err == nil {
+		if _, err := entryfmt.Parse(append(bytes.Clone(e.Payload[:len(e.Payload)-8]), make([]byte, 8)...)); keep && err == nil {
 			t.Error("an entry has a window of 0")
 		}
 	}

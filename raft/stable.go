@@ -1,362 +1,107 @@
 package raft
 
-import (
-	"encoding/binary"
-	"errors"
-	"fmt"
-	"hash/crc32"
-	"sync"
-	"sync/atomic"
+import "github.com/tidewire/tidewire/raft/internal/ballots"
 
-	hraft "github.com/hashicorp/raft"
+// Stable stores the term and vote of one group (hraft.StableStore). It reads from memory.
+type Stable struct{ ballot *ballots.Stable }
 
-	"github.com/tidewire/tidewire/storage"
-)
-
-// The three values that raft stores, with the names that it uses.
-const (
-	keyCurrentTerm   = "CurrentTerm"
-	keyLastVoteTerm  = "LastVoteTerm"
-	keyLastVoteCand  = "LastVoteCand"
-	maxCandidate     = 255
-	ballotVersion    = 3
-	missingBytes     = 16
-	ballotFixedBytes = 1 + 8 + 8 + 8 + 8 + 1 + 4 // without the candidate and the missing position
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// ballot is the term and the vote of a group. They are stored as one record,
-// so that a crash can never separate the term of a vote from its candidate:
-//
-//	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
-//
-// Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the one with the higher
-// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (group_doubt.go).
-//
-// Version 3 means that the two copies are in two files (ballotFiles). A program that reads only up to version 2 would write only one of
-// them. Version 2 has the same fields. Version 1 has no MissingTerm and MissingIndex.
-type ballot struct {
-	revision  uint64
-	term      uint64
-	voteTerm  uint64 // 0 if the group has never voted and never held an entry from a leader
-	candidate string // "" with a voteTerm: the group voted for nobody in that term
-	// missing is how far the log reached before it was cut; zero if it lacks nothing.
-	missing position
-}
-
-func (b ballot) encode(group uint64) []byte {
-	out := make([]byte, 0, ballotFixedBytes+len(b.candidate)+missingBytes)
-	out = append(out, ballotVersion)
-	out = appendUint64s(out, group, b.revision, b.term, b.voteTerm)
-	out = append(out, byte(len(b.candidate)))
-	out = append(out, b.candidate...)
-	out = appendUint64s(out, uint64(b.missing.term), uint64(b.missing.index))
-	return binary.LittleEndian.AppendUint32(out, crc32.Checksum(out, castagnoli))
-}
-
-// decodeBallot decodes the ballot of a group.
-func decodeBallot(group uint64, b []byte) (ballot, error) {
-	of, decoded, err := readBallot(b)
-	if err == nil && of != group {
-		return ballot{}, malformed("vote", "it is that of group %d", of)
+func stableIn(box ballots.Box, group uint64) (*Stable, error) {
+	ballot, err := ballots.OpenStable(box, group)
+	if err != nil {
+		return nil, err
 	}
-	return decoded, err
-}
-
-// readBallot decodes the ballot of any group.
-//
-// Errors: *VersionError if the version is newer than this program reads; ErrFormat.
-func readBallot(b []byte) (group uint64, _ ballot, err error) {
-	if len(b) < ballotFixedBytes {
-		return 0, ballot{}, malformed("vote", "%d bytes", len(b))
-	}
-	body, sum := b[:len(b)-4], binary.LittleEndian.Uint32(b[len(b)-4:])
-	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return 0, ballot{}, malformed("vote", "checksum %08x, computed %08x", sum, got)
-	}
-	if b[0] == 0 || b[0] > ballotVersion {
-		return 0, ballot{}, &VersionError{What: "vote", Version: b[0], Reads: ballotVersion}
-	}
-	candidate, missing := body[34:], position{}
-	if b[0] > 1 {
-		if len(candidate) < missingBytes {
-			return 0, ballot{}, malformed("vote", "%d bytes", len(b))
-		}
-		last := candidate[len(candidate)-missingBytes:]
-		candidate = candidate[:len(candidate)-missingBytes]
-		missing = position{storage.Term(binary.LittleEndian.Uint64(last)), storage.Index(binary.LittleEndian.Uint64(last[8:]))}
-	}
-	if int(b[33]) != len(candidate) {
-		return 0, ballot{}, malformed("vote", "candidate of %d bytes in a record of %d", b[33], len(b))
-	}
-	return binary.LittleEndian.Uint64(b[1:]), ballot{
-		revision:  binary.LittleEndian.Uint64(b[9:]),
-		term:      binary.LittleEndian.Uint64(b[17:]),
-		voteTerm:  binary.LittleEndian.Uint64(b[25:]),
-		candidate: string(candidate),
-		missing:   missing,
-	}, nil
-}
-
-// mergeRecords merges the two stored copies of a ballot into one record of the current version. nil is a copy that does not exist. If both
-// copies are bad, the result is bad too, which still shows that the group has voted.
-//
-// Error: *VersionError if a copy has a newer version than this program reads.
-func mergeRecords(first, second []byte) ([]byte, error) {
-	group, one, errOne := readBallot(first)
-	other, two, errTwo := readBallot(second)
-	for _, err := range []error{errOne, errTwo} {
-		if _, newer := errors.AsType[*VersionError](err); newer {
-			return nil, err
-		}
-	}
-	switch {
-	case errOne != nil && errTwo != nil:
-		if first != nil {
-			return first, nil
-		}
-		return second, nil
-	case errOne != nil:
-		return two.encode(other), nil
-	case errTwo != nil:
-		return one.encode(group), nil
-	}
-	return merge(one, two).encode(group), nil
-}
-
-// merge merges two good copies of a ballot. Normally it returns the newer
-// one, because a crash between the two writes leaves the other copy older.
-//
-// If the copies were written independently, for example after one file was restored from a backup, they may have two different votes for
-// one term. Then merge moves the group to the next term, without a vote, because a node never votes in a term below its own.
-func merge(one, two ballot) ballot {
-	older, newer := one, two
-	if one.revision > two.revision {
-		older, newer = two, one
-	}
-	follows := newer.revision > older.revision && newer.term >= older.term && newer.voteTerm >= older.voteTerm &&
-		(newer.voteTerm > older.voteTerm || newer.candidate == older.candidate || older.candidate == "")
-	if older == newer || follows {
-		return newer
-	}
-	next := ballot{revision: newer.revision + 1, voteTerm: max(older.voteTerm, newer.voteTerm), missing: newer.missing}
-	next.term = max(older.term, newer.term, next.voteTerm) + 1
-	if next.missing.below(older.missing) {
-		next.missing = older.missing
-	}
-	return next
-}
-
-// ballotBox stores ballots durably.
-type ballotBox interface {
-	// load returns the record of a group, or nil if there is none.
-	load(group uint64) []byte
-	// store stores a record. It returns when the record is durable.
-	store(group uint64, record []byte) error
-}
-
-// Stable stores the term and vote of one group (hraft.StableStore). It reads from memory, and skips writes that change nothing: NewRaft
-// writes the current term again at each start.
-//
-// raft stores a vote with two calls: first its term, then its candidate. If these were two durable writes, a crash between them would leave
-// the new term beside the candidate of an older vote, and the group would confirm a vote that it never gave (hashicorp/raft #661). So
-// Stable keeps the term in memory and writes it together with the candidate. Nothing can have left the node in between: raft makes both
-// calls directly after each other on one goroutine, and answers the candidate afterwards.
-type Stable struct {
-	box   ballotBox
-	group uint64
-
-	mu       sync.Mutex
-	current  ballot
-	exists   bool   // whether anything was ever stored
-	heldTerm uint64 // LastVoteTerm that waits for its candidate; 0 if there is none
-
-	lacking atomic.Pointer[position] // current.missing, for readers that must not wait for the disk; nil: zero
-}
-
-var _ hraft.StableStore = (*Stable)(nil)
-
-// openStable reads the ballot of a group.
-func openStable(box ballotBox, group uint64) (*Stable, error) {
-	s := &Stable{box: box, group: group}
-	record := box.load(group)
-	if record == nil {
-		return s, nil
-	}
-	var err error
-	if s.current, err = decodeBallot(group, record); err != nil {
-		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: err}
-	}
-	s.exists = true
-	s.lacking.Store(new(s.current.missing))
-	return s, nil
+	return &Stable{ballot}, nil
 }
 
 // Voted reports whether the group has ever stored a term or vote. If so, it has had a log.
-func (s *Stable) Voted() bool {
-	_, exists := s.state()
-	return exists
-}
+func (s *Stable) Voted() bool { return s.ballot.Voted() }
 
 // Term returns the highest term of the group so far, or 0 if there is none.
-func (s *Stable) Term() uint64 {
-	b, _ := s.state()
-	return b.term
-}
-
-// updateLocked stores next durably, or changes nothing if that fails.
-func (s *Stable) updateLocked(next ballot) error {
-	next.revision = s.current.revision
-	if s.exists && next == s.current {
-		return nil
-	}
-	next.revision++
-	if err := s.box.store(s.group, next.encode(s.group)); err != nil {
-		return fmt.Errorf("raft: storing term and vote of group %d: %w", s.group, &storage.FailedError{Op: "write of term and vote", Err: err})
-	}
-	s.current, s.exists = next, true
-	s.lacking.Store(new(next.missing))
-	return nil
-}
+func (s *Stable) Term() uint64 { return s.ballot.Term() }
 
 // SetUint64 stores the current term. The term of a vote is only kept until Set stores its candidate.
-func (s *Stable) SetUint64(key []byte, v uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch string(key) {
-	case keyCurrentTerm:
-		next := s.current
-		next.term = v
-		return s.updateLocked(next)
-	case keyLastVoteTerm:
-		s.heldTerm = v
-		return nil
-	}
-	return fmt.Errorf("raft: unknown stable key %q", key)
-}
+func (s *Stable) SetUint64(key []byte, v uint64) error { return s.ballot.SetUint64(key, v) }
 
 // Set stores the candidate of a vote together with its term.
-func (s *Stable) Set(key, value []byte) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if string(key) != keyLastVoteCand {
-		return fmt.Errorf("raft: unknown stable key %q", key)
-	}
-	if len(value) > maxCandidate {
-		return fmt.Errorf("raft: candidate name of %d bytes, limit %d", len(value), maxCandidate)
-	}
-	next := s.current
-	next.candidate = string(value)
-	if s.heldTerm != 0 {
-		next.voteTerm = s.heldTerm
-	}
-	if err := s.updateLocked(next); err != nil {
-		return err
-	}
-	s.heldTerm = 0
-	return nil
-}
+func (s *Stable) Set(key, value []byte) error { return s.ballot.Set(key, value) }
 
 // GetUint64 returns the durable value, or 0 if nothing was stored.
-func (s *Stable) GetUint64(key []byte) (uint64, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch string(key) {
-	case keyCurrentTerm:
-		return s.current.term, nil
-	case keyLastVoteTerm:
-		return s.current.voteTerm, nil
-	}
-	return 0, fmt.Errorf("raft: unknown stable key %q", key)
-}
+func (s *Stable) GetUint64(key []byte) (uint64, error) { return s.ballot.GetUint64(key) }
 
 // Get returns the candidate of the last vote, or nil if there is none.
-func (s *Stable) Get(key []byte) ([]byte, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if string(key) != keyLastVoteCand {
-		return nil, fmt.Errorf("raft: unknown stable key %q", key)
-	}
-	if s.current.candidate == "" {
-		return nil, nil
-	}
-	return []byte(s.current.candidate), nil
-}
-
-// advanceTerm raises the term. It never lowers it.
-func (s *Stable) advanceTerm(term uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if term <= s.current.term {
-		return nil
-	}
-	next := s.current
-	next.term = term
-	return s.updateLocked(next)
-}
-
-// state returns the durable ballot, and whether there is one.
-func (s *Stable) state() (b ballot, exists bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.current, s.exists
-}
-
-// recordEntries stores that the group holds entries, unless a vote already proves it. It stores a vote for nobody in the current term. From
-// then on, an empty log means that entries were lost.
-func (s *Stable) recordEntries() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.current.voteTerm > 0 {
-		return nil
-	}
-	next := s.current
-	next.voteTerm = max(next.term, 1)
-	return s.updateLocked(next)
-}
-
-// recordMissing stores that the log reached end. Call it before the log is cut. If an even higher position is stored, that one stays.
-func (s *Stable) recordMissing(end position) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.current
-	if next.missing.below(end) {
-		next.missing = end
-	}
-	return s.updateLocked(next)
-}
+func (s *Stable) Get(key []byte) ([]byte, error) { return s.ballot.Get(key) }
 
 // NoteTorn stores that the log is about to lose a last write that may have been acknowledged. It is storage.Config.Torn
 // for a group that may have other replicas.
-func (s *Stable) NoteTorn() error {
-	b, exists := s.state()
-	if !exists {
-		return nil // StartGroup must still see that
-	}
-	return s.recordMissing(position{storage.Term(b.term), unknownIndex})
-}
+func (s *Stable) NoteTorn() error { return s.ballot.NoteTorn() }
 
 // InDoubt reports whether the group has stored that its log may have lost entries.
-func (s *Stable) InDoubt() bool { return s.missing() != position{} }
+func (s *Stable) InDoubt() bool { return s.ballot.InDoubt() }
 
-// clearMissing clears the stored position.
-func (s *Stable) clearMissing() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	next := s.current
-	if next.missing == (position{}) {
-		return nil
-	}
-	next.missing = position{}
-	return s.updateLocked(next)
+// StableStore stores term and vote of all partition groups of a node, in two
+// bbolt files. Many groups share one transaction. It is safe for concurrent use.
+type StableStore struct{ files *ballots.Files }
+
+// OpenStable opens the file at path and the second copy beside it (stable.copy.db for stable.db),
+// or creates them. Only one process can have them open. If one file is damaged or missing, now or
+// later, it is rebuilt from the other one.
+//
+// Errors: ErrStable if there is no good copy; errors of the file system.
+func OpenStable(path string) (*StableStore, error) {
+	return OpenStableWith(path, func(string, error) {})
 }
 
-// missing returns how far the log reached before it was cut, or zero if it lacks nothing. It does not wait for a
-// write, so a node whose disk hangs can report that.
-func (s *Stable) missing() position {
-	if p := s.lacking.Load(); p != nil {
-		return *p
-	}
-	return position{}
+// OpenStableWith is OpenStable, and calls repaired with the reason whenever a file is rebuilt.
+func OpenStableWith(path string, repaired func(path string, damage error)) (*StableStore, error) {
+	return OpenStableRetrying(path, repaired, ballots.NoRetry)
 }
+
+// OpenStableRetrying is OpenStableWith, and writes through retry. retry calls write, and may call it again after an
+// error, for example when it has made room on the disk.
+func OpenStableRetrying(path string, repaired func(path string, damage error), retry func(write func() error) error) (*StableStore, error) {
+	files, err := ballots.OpenShared(path, repaired, retry)
+	if err != nil {
+		return nil, err
+	}
+	return &StableStore{files: files}, nil
+}
+
+// Group returns the term and vote of one group. A group must have only one Stable at a time.
+//
+// Error: *StableError if both copies are bad. The group must not start then, because without its vote it could vote twice in one term.
+func (s *StableStore) Group(id uint64) (*Stable, error) { return stableIn(s.files, id) }
+
+// Forget removes the term and vote of a deleted group. Group ids are never used again.
+func (s *StableStore) Forget(id uint64) error { return s.files.Store(id, nil) }
+
+// Close closes the files. After that, no Stable from this store may be used.
+func (s *StableStore) Close() error { return s.files.Close() }
+
+// CatalogStable stores the term and vote of the catalog's group in two raft-boltdb files of its own. So the catalog can start even if the
+// files of the partitions are damaged.
+type CatalogStable struct{ files ballots.OneGroup }
+
+// OpenCatalogStable opens the file at path and the second copy beside it, or creates them. It works as OpenStable does.
+func OpenCatalogStable(path string) (*CatalogStable, error) {
+	return OpenCatalogStableWith(path, func(string, error) {})
+}
+
+// OpenCatalogStableWith is OpenCatalogStable, and calls repaired with the reason whenever a file is rebuilt.
+func OpenCatalogStableWith(path string, repaired func(path string, damage error)) (*CatalogStable, error) {
+	return OpenCatalogStableRetrying(path, repaired, ballots.NoRetry)
+}
+
+// OpenCatalogStableRetrying is OpenCatalogStableWith, and writes through retry; see OpenStableRetrying.
+func OpenCatalogStableRetrying(path string, repaired func(path string, damage error), retry func(write func() error) error) (*CatalogStable, error) {
+	files, err := ballots.OpenCatalog(path, repaired, retry)
+	if err != nil {
+		return nil, err
+	}
+	return &CatalogStable{files: files}, nil
+}
+
+// Group returns the term and vote of the group; see StableStore.Group.
+func (s *CatalogStable) Group(id uint64) (*Stable, error) { return stableIn(s.files, id) }
+
+// Close closes the files. After that, no Stable from them may be used.
+func (s *CatalogStable) Close() error { return s.files.Close() }

@@ -1,0 +1,33 @@
+package entryfmt
+
+import (
+	"encoding/binary"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ID is the id of one record of an entry.
+type ID struct {
+	Record uint32 // number of records before it in the entry
+	Id     wire.ID
+}
+
+// AppendID appends e as an entry holds it.
+func AppendID(b []byte, e ID) []byte {
+	return append(binary.LittleEndian.AppendUint32(b, e.Record), e.Id[:]...)
+}
+
+// IDs returns the encoded ids of an entry that ParseHeader accepted.
+func IDs(payload []byte, h Header) []byte {
+	return payload[HeaderBytes+int(h.Region)+DescriptorBytes*int(h.Batches) : len(payload)-h.Kind.windowBytes()]
+}
+
+// Window returns the window at the end of an entry of KindWindow, in ms.
+func Window(payload []byte) int64 {
+	return int64(binary.LittleEndian.Uint64(payload[len(payload)-KindWindow.windowBytes():]))
+}
+
+// NextID decodes the first of the ids b.
+func NextID(b []byte) (e ID, rest []byte) {
+	return ID{binary.LittleEndian.Uint32(b), wire.ID(b[4:])}, b[IDBytes:]
+}

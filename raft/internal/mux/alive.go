@@ -1,0 +1,203 @@
+package mux
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
+)
+
+const (
+	// PingAfter is how long this end may send nothing before it sends a PING.
+	PingAfter = 250 * time.Millisecond
+	// lostAfter is how long nothing may arrive before the connection counts as lost.
+	lostAfter = 2 * time.Second
+	// dataPingAfter and dataLostAfter hold for a data connection, as long as bytes of that node arrive on another one.
+	dataPingAfter = time.Second
+	dataLostAfter = 10 * time.Second
+	// starvedFor is how long a slow frame on one connection excuses the silence of the others of that node.
+	starvedFor = 30 * time.Second
+)
+
+var errSilent = errors.New("raft: nothing arrived from the other node for too long")
+
+// peerActivity is what all connections with one node have seen. The times are readings of its clock.
+type peerActivity struct {
+	clock monotonic
+	heard atomic.Int64 // when the last bytes arrived
+	slow  atomic.Int64 // the last progress of a frame or a packet that has taken longer than PingAfter
+}
+
+func newPeerActivity() *peerActivity { return &peerActivity{clock: newMonotonic()} }
+
+// activity returns the peerActivity of a server.
+func (m *Mux) activity(of rpc.ServerID) *peerActivity {
+	a, _ := m.peers.LoadOrStore(of, newPeerActivity())
+	return a.(*peerActivity)
+}
+
+// receiving implements rpc.Transport.
+func (m *Mux) receiving(from rpc.ServerID) bool {
+	peer := m.activity(from)
+	return peer.clock.since(peer.slow.Load()) < dataLostAfter
+}
+
+// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do
+// so, because a large frame delays the PINGs of its sender, but not those of its receiver.
+func (c *muxConn) keepAlive(ctx context.Context) {
+	tick := time.NewTicker(PingAfter)
+	defer tick.Stop()
+	for n := 1; ; n++ {
+		select {
+		case <-tick.C:
+			if c.noteCongestion(); c.silent() {
+				c.close()
+				return
+			}
+			if c.isData.Load() {
+				tick.Reset(dataPingAfter)
+			}
+			c.mu.Lock()
+			if c.measures && n%2 == 0 {
+				c.sendTimedPingLocked()
+			} else if !c.wrote && time.Now().After(c.pongDue) {
+				c.sendPingLocked(wire.OpPing, wire.Ping{}, 0)
+			}
+			c.wrote = false
+			c.mu.Unlock()
+		case <-ctx.Done():
+			c.close()
+			return
+		case <-c.ended:
+			return
+		}
+	}
+}
+
+// noteCongestion counts the slow progress of this end's own packets as a sign of life. The other node's TCP stops
+// sending while the acks that it waits for stand in the same queue.
+func (c *muxConn) noteCongestion() {
+	if !c.isData.Load() && c.peer.clock.since(c.heard.Load()) < AliveFor {
+		return
+	}
+	if at := congestedAt(c.conn); at.After(c.peer.clock.timeOf(c.peer.slow.Load())) {
+		c.peer.slow.Store(c.peer.clock.readingAt(at))
+	}
+}
+
+// silent reports whether the connection counts as lost.
+func (c *muxConn) silent() bool {
+	if c.isData.Load() {
+		return c.silence() > dataLostAfter || c.peer.clock.since(max(c.peer.heard.Load(), c.peer.slow.Load())) > lostAfter
+	}
+	return c.silence() > lostAfter
+}
+
+// silence returns for how long nothing has arrived. On a narrow link, the packets of one connection can crowd out those
+// of the others, so a slow frame counts for all of them.
+func (c *muxConn) silence() time.Duration {
+	heard := c.heard.Load()
+	return c.peer.clock.since(max(heard, min(c.peer.slow.Load(), heard+int64(starvedFor))))
+}
+
+// lastHeard returns when the last bytes arrived.
+func (c *muxConn) lastHeard() time.Time { return c.peer.clock.timeOf(c.heard.Load()) }
+
+// Read reads from the connection, for c.in.
+func (c *muxConn) Read(b []byte) (int, error) {
+	n, err := c.conn.Read(b)
+	if n > 0 {
+		c.arrived()
+	} else if err != nil && c.silent() {
+		err = errSilent
+	}
+	return n, err
+}
+
+// arrived notes that bytes have arrived. The goroutine that reads calls it.
+func (c *muxConn) arrived() {
+	now := c.peer.clock.now()
+	c.heard.Store(now)
+	c.peer.heard.Store(now)
+	if c.frameBegan == 0 {
+		c.frameBegan = now
+	} else if now-c.frameBegan > int64(PingAfter) {
+		c.peer.slow.Store(now)
+	}
+}
+
+// measure makes this end measure the round trip from now on.
+func (c *muxConn) measure() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.measures = true
+	c.sendTimedPingLocked()
+}
+
+// sendTimedPingLocked sends a PING whose Corr is the time.
+func (c *muxConn) sendTimedPingLocked() { c.sendPingLocked(wire.OpPing, wire.Ping{}, c.clock()) }
+
+// clock returns the age of the connection in microseconds. It wraps around, and is never 0.
+func (c *muxConn) clock() uint32 { return uint32(time.Since(c.opened).Microseconds()) | 1 }
+
+// sendPingLocked sends a PING or a PONG. One without a Corr waits for other frames.
+func (c *muxConn) sendPingLocked(op wire.Op, p wire.Ping, corr uint32) {
+	if c.small = p.AppendTo(c.small, op, corr); corr == 0 {
+		c.writeSoonLocked()
+	} else if !c.writing {
+		c.wakeWriterLocked()
+	}
+}
+
+// pinged handles a PING or a PONG.
+func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
+	if op == wire.OpPing {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if corr != 0 {
+			c.pongDue = time.Now().Add(2*PingAfter + GatherTime)
+		}
+		c.sendPingLocked(wire.OpPong, p, corr)
+	} else if corr != 0 {
+		c.trips.add(time.Duration(c.clock()-corr) * time.Microsecond)
+	}
+}
+
+// roundTrips estimates the delay of the network. The shortest round trip has waited least for a busy CPU. Load scatters
+// round trips and distance does not, so the estimate rises only if most of the last four seconds agree.
+type roundTrips struct {
+	recent [8]time.Duration // only the goroutine that reads uses recent and count
+	count  int
+	least  atomic.Int64
+	mean   atomic.Int64 // a moving average, only for findings
+}
+
+func (r *roundTrips) add(d time.Duration) {
+	r.recent[r.count%len(r.recent)] = d
+	r.count++
+	mean := r.mean.Load()
+	r.mean.Store(mean + (int64(d)-mean)/int64(min(r.count, 32)))
+	sorted := r.recent
+	slices.Sort(sorted[:])
+	if r.count == 1 || d < r.shortest() {
+		r.least.Store(int64(d))
+	} else if sorted[len(sorted)*5/8] < sorted[0]*3/2 {
+		r.least.Store(int64(sorted[0]))
+	}
+}
+
+// shortest returns 0 before the first measurement.
+func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
+
+// RoundTrips calls visit for each link that has measured its round trip.
+func (m *Mux) RoundTrips(visit func(to rpc.ServerID, least, mean time.Duration)) {
+	for _, l := range m.Links() {
+		if s := m.connected(l.To); s != nil && s.trips.shortest() > 0 {
+			visit(l.To, s.trips.shortest(), time.Duration(s.trips.mean.Load()))
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package mux
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
+)
+
+// lane is the rpc.Lane of a Mux. It ends with its connection.
+type lane struct {
+	group         uint64
+	control, conn *session
+}
+
+// lane implements rpc.Transport.
+func (m *Mux) lane(group uint64, to rpc.ServerID) rpc.Lane {
+	if control := m.connected(to); control != nil {
+		if conn := control.forEntries(group); conn != nil {
+			return lane{group, control, conn}
+		}
+	}
+	return nil
+}
+
+// TrySend does not send bulk frames, because they may have to wait, and their checksum takes long.
+func (l lane) TrySend(req *hraft.AppendEntriesRequest) rpc.AwaitAnswer {
+	msg, err := rpc.EncodeRequest(l.group, req, nil)
+	if err != nil || msg.Size > BulkBytes {
+		return nil
+	}
+	c, err := l.conn.begin(msg, rpc.SendWithoutBlocking)
+	if err != nil {
+		return nil
+	}
+	return c.awaitAppend
+}
+
+// Send waits until the frame is being written. So the groups that catch up take turns, and each queues one frame.
+func (l lane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
+	msg, err := rpc.EncodeRequest(l.group, req, nil)
+	if err != nil {
+		return nil, err
+	}
+	msg.Taken = make(chan struct{})
+	c, err := l.conn.start(ctx, msg, rpc.SendWithoutBlocking)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-msg.Taken:
+	case <-l.conn.ended:
+	case <-ctx.Done():
+		c.abandon()
+		return nil, ctx.Err()
+	}
+	return c.awaitAppend, nil
+}
+
+func (l lane) RoundTrip() time.Duration {
+	if l.control.data.Load() == l.control { // an older build serves appends in any order
+		return 0
+	}
+	return l.control.trips.shortest()
+}
+
+func (l lane) Crowded() bool { return l.conn.smallBytes.Load() > unansweredBytes }
+
+func (c call) awaitAppend(ctx context.Context, resp *hraft.AppendEntriesResponse) error {
+	answer, err := c.wait(ctx)
+	if err != nil {
+		return err
+	}
+	return rpc.DecodeResponse(rpc.KindAppend, answer, resp)
+}
+
+// appendQueues makes a server handle the appends of each group one after the other, in the order of their arrival.
+type appendQueues struct {
+	mu      sync.Mutex
+	waiting map[uint64][]job // by group; present while a goroutine serves that group
+}
+
+// add queues j if a goroutine serves its group, and reports whether it did. Otherwise the caller must have j served.
+func (q *appendQueues) add(j job) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	jobs, served := q.waiting[j.frame.group]
+	if served {
+		jobs = append(jobs, j)
+	}
+	q.waiting[j.frame.group] = jobs
+	return served
+}
+
+// take returns the appends of a group that wait. If there are none, the caller stops serving the group.
+func (q *appendQueues) take(group uint64) []job {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	jobs := q.waiting[group]
+	if q.waiting[group] = nil; jobs == nil {
+		delete(q.waiting, group)
+	}
+	return jobs
+}
+
+// entriesOf returns the request of j if it is an append with entries, or else nil.
+func entriesOf(j job) *hraft.AppendEntriesRequest {
+	if r, ok := j.request.(*hraft.AppendEntriesRequest); ok && len(r.Entries) > 0 {
+		return r
+	}
+	return nil
+}
+
+// serveAppends serves an append with entries, and then those of its group that have arrived meanwhile.
+func (s *server) serveAppends(ctx context.Context, first job) {
+	s.appends.Add(1)
+	defer s.appends.Add(-1)
+	group := first.frame.group
+	for jobs := []job{first}; len(jobs) > 0; {
+		req, n := joinAppends(jobs)
+		answer, err := s.serveGroup(ctx, group, req, nil)
+		for _, j := range jobs[:n] {
+			s.answer(ctx, j.frame, answer, err, rpc.SendNow)
+			<-s.slots
+		}
+		if jobs = slices.Delete(jobs, 0, n); len(jobs) == 0 {
+			jobs = s.queues.take(group)
+		}
+	}
+}
+
+// joinAppends returns one append for the first n jobs, which continue each other. So they share one sync.
+func joinAppends(jobs []job) (req *hraft.AppendEntriesRequest, n int) {
+	req = entriesOf(jobs[0])
+	bytes := rpc.PayloadBytes(req.Entries)
+	for n = 1; n < len(jobs); n++ {
+		next := entriesOf(jobs[n])
+		index, term := rpc.LastOf(req)
+		if bytes += rpc.PayloadBytes(next.Entries); next.Term != req.Term || next.PrevLogEntry != index || next.PrevLogTerm != term ||
+			bytes > rpc.MaxAppendBytes || len(req.Entries)+len(next.Entries) > rpc.MaxAppendEntries {
+			break
+		}
+		req.Entries, req.LeaderCommitIndex = append(req.Entries, next.Entries...), next.LeaderCommitIndex
+	}
+	return req, n
+}

@@ -1,0 +1,203 @@
+package mux
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/raft/internal/rpc"
+)
+
+// Config has the fields of raft.MuxConfig, which explains them.
+type Config struct {
+	Self   rpc.ServerID
+	Dial   func(ctx context.Context, to rpc.ServerID) (net.Conn, error)
+	Group  func(id uint64) rpc.Replica
+	Ask    func(ctx context.Context, from rpc.ServerID, kind uint8, request []byte) ([]byte, error)
+	Link   func(Link)
+	Logger *zap.Logger
+}
+
+// Link describes the connection on which this node sends requests to another node.
+type Link struct {
+	To      rpc.ServerID
+	Up      bool
+	Refused bool      // the other host refused the last attempt to connect, so no process listens there
+	Heard   time.Time // when the last bytes arrived; zero if none ever did
+}
+
+// Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
+// link in each direction (data.go). A Mux is safe for concurrent use.
+type Mux struct {
+	cfg    Config
+	began  time.Time
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	all    sync.WaitGroup // goroutines of links and calls of Serve
+	peers  sync.Map       // *peerActivity by ServerID
+
+	mu     sync.Mutex // guards the fields below
+	closed bool
+	links  map[rpc.ServerID]*link
+}
+
+// New returns a Mux without connections.
+func New(cfg Config) *Mux {
+	if cfg.Ask == nil {
+		cfg.Ask = func(_ context.Context, _ rpc.ServerID, kind uint8, _ []byte) ([]byte, error) {
+			return nil, fmt.Errorf("%w: kind %d", rpc.ErrRefused, kind)
+		}
+	}
+	if cfg.Link == nil {
+		cfg.Link = func(Link) {}
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = zap.NewNop()
+	}
+	m := &Mux{cfg: cfg, began: time.Now(), links: map[rpc.ServerID]*link{}}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	return m
+}
+
+// Connect keeps a connection to a server until Forget is called. If the connection is lost, the Mux dials again. If there is no connection
+// at the moment, Connect makes the Mux dial at once, because the caller may know that the server is back.
+func (m *Mux) Connect(to rpc.ServerID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closed {
+		return
+	}
+	if l := m.links[to]; l != nil {
+		l.dialNow()
+		return
+	}
+	l := newLink(m, to)
+	m.links[to] = l
+	m.all.Go(l.run)
+}
+
+// Forget ends the connection to a server and fails the calls in progress. It does not call Link.
+func (m *Mux) Forget(to rpc.ServerID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if l := m.links[to]; l != nil {
+		l.cancel()
+		delete(m.links, to)
+	}
+}
+
+// Links returns the state of all links, ordered by server.
+func (m *Mux) Links() []Link {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	links := make([]Link, 0, len(m.links))
+	for _, l := range m.links {
+		links = append(links, l.state())
+	}
+	slices.SortFunc(links, func(a, b Link) int { return cmp.Compare(a.To, b.To) })
+	return links
+}
+
+// Close ends all connections and fails all calls. It waits for everything that the
+// Mux has started, and until the groups and Ask have finished their current requests.
+func (m *Mux) Close() {
+	m.mu.Lock()
+	m.closed = true
+	m.mu.Unlock()
+	m.cancel()
+	m.all.Wait()
+}
+
+// Call is CallContext without a limit of time. It returns at the latest when the Mux is closed.
+func (m *Mux) Call(group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
+	return m.CallContext(m.ctx, group, to, request, response, body)
+}
+
+// CallContext sends a request of a group to another node and waits for the answer until ctx ends; raft.Mux lists the errors.
+func (m *Mux) CallContext(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
+	msg, err := rpc.EncodeRequest(group, request, body)
+	if err != nil {
+		return err
+	}
+	mode := modeOf(request)
+	wait := msg.Kind == rpc.KindAppend && mode != rpc.SendGathered || msg.Kind == rpc.KindOutline || msg.Kind == rpc.KindInstall
+	answer, err := m.exchange(ctx, to, msg, wait, mode)
+	if err != nil {
+		return err
+	}
+	return rpc.DecodeResponse(msg.Kind, answer, response)
+}
+
+// modeOf returns how a request and its answer are sent. Heartbeats are not urgent.
+func modeOf(request any) rpc.SendMode {
+	if r, ok := request.(*hraft.AppendEntriesRequest); ok && rpc.IsHeartbeat(r) {
+		return rpc.SendGathered
+	}
+	return rpc.SendNow
+}
+
+// tell implements rpc.Transport.
+func (m *Mux) tell(group uint64, to rpc.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
+	s := m.connected(to)
+	if s != nil && !rpc.IsHeartbeat(req) {
+		s = cmp.Or(s.forEntries(group), s) // there it can share a write with entries
+	}
+	msg, err := rpc.EncodeRequest(group, req, nil)
+	return s != nil && err == nil && s.send(msg, NoAnswer, mode) == nil
+}
+
+// connected returns the connection to a server, or nil if there is none.
+func (m *Mux) connected(to rpc.ServerID) *session {
+	m.mu.Lock()
+	l := m.links[to]
+	m.mu.Unlock()
+	if l == nil {
+		return nil
+	}
+	s, _ := l.session(m.ctx, false) // fails only if it waits
+	return s
+}
+
+// Ask sends a request to the Ask function of another node. The caller
+// defines kind and the bytes of the request. The errors are those of Call.
+func (m *Mux) Ask(ctx context.Context, to rpc.ServerID, kind uint8, request []byte) ([]byte, error) {
+	msg := rpc.Message{Kind: rpc.KindAsk, Head: []byte{kind}}
+	msg.Add(request)
+	if err := msg.Check(); err != nil {
+		return nil, err
+	}
+	return m.exchange(ctx, to, msg, false, rpc.SendNow)
+}
+
+// exchange sends a message and returns the answer. If wait is true, it waits for a connection.
+func (m *Mux) exchange(ctx context.Context, to rpc.ServerID, msg rpc.Message, wait bool, mode rpc.SendMode) ([]byte, error) {
+	m.mu.Lock()
+	l, closed := m.links[to], m.closed
+	m.mu.Unlock()
+	switch {
+	case closed:
+		return nil, rpc.ErrClosed
+	case l == nil:
+		return nil, rpc.NewPeerError(msg.Group, to, rpc.ErrNoPeer)
+	}
+	s, err := l.session(ctx, wait)
+	if s != nil && msg.Data {
+		s, err = s.awaitData(ctx)
+		mode = rpc.SendWithoutBlocking // its socket may stay full for longer than ctx allows
+	}
+	if err != nil {
+		return nil, err
+	}
+	if s == nil {
+		return nil, rpc.NewPeerError(msg.Group, to, rpc.ErrNoPeer)
+	}
+	return s.exchange(ctx, msg, mode)
+}

@@ -1,0 +1,111 @@
+package rpc
+
+import (
+	"context"
+	"io"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// Transport is all that a group needs of the network. It is safe for concurrent use.
+type Transport interface {
+	// CallContext sends a request and waits for the answer until ctx ends; see raft.Peers.
+	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
+	// Lane returns the way for the appends of a group to a server, or nil if there is no connection.
+	Lane(group uint64, to ServerID) Lane
+	// Tell sends req without blocking, and the other node does not answer. It returns false if it has not sent req.
+	// mode is not SendNow.
+	Tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode SendMode) bool
+	// Rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the
+	// group's other beats.
+	Rest(group uint64, to ServerID, req *RestRequest, late bool) RestCall
+	// Receiving reports whether a large message of a server has been arriving slowly of late.
+	Receiving(from ServerID) bool
+	// Transient reports whether the error of a call ends by itself, when the connection or the other replica is back.
+	Transient(err error) bool
+	// WireID returns the number by which other nodes know a group.
+	WireID(group uint64) uint64
+}
+
+// RestCall is a RestRequest that was sent.
+type RestCall interface {
+	// Alive reports whether the follower's node was heard just now.
+	Alive() bool
+	// AwaitBeat waits for the next beat at which that node is alive. It returns false if the rest or ctx ends first.
+	AwaitBeat(ctx context.Context) bool
+}
+
+// AwaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Peers.Call.
+type AwaitAnswer func(ctx context.Context, resp *hraft.AppendEntriesResponse) error
+
+// AnswerWith returns the AwaitAnswer of an append that has ended.
+func AnswerWith(answer *hraft.AppendEntriesResponse, err error) AwaitAnswer {
+	return func(_ context.Context, resp *hraft.AppendEntriesResponse) error {
+		if err == nil {
+			*resp = *answer
+		}
+		return err
+	}
+}
+
+// Lane carries the appends of one pipeline in order. The functions that wait for the answers need not be called.
+type Lane interface {
+	// TrySend sends req without blocking. It returns nil if it has not sent req.
+	TrySend(req *hraft.AppendEntriesRequest) AwaitAnswer
+	// Send returns once req is certain to arrive before any later append.
+	Send(ctx context.Context, req *hraft.AppendEntriesRequest) (AwaitAnswer, error)
+	// RoundTrip returns the delay of the network; 0 if that is unknown.
+	RoundTrip() time.Duration
+	// Crowded reports whether the other node holds too many unanswered appends of all groups.
+	Crowded() bool
+}
+
+// SendMode selects the goroutine that writes a message.
+type SendMode uint8
+
+const (
+	// SendNow: the caller writes it, unless another goroutine is writing or the connection is busy. A write blocks
+	// while the other node does not read, at most until the connection counts as lost.
+	SendNow SendMode = iota
+	// SendGathered: it waits up to mux.GatherTime for others, to be written together.
+	SendGathered
+	// SendWithoutBlocking: the caller writes it only if the socket has room. Otherwise another goroutine does.
+	SendWithoutBlocking
+)
+
+// Replica is all that the network needs of a group.
+type Replica interface {
+	// Serve answers a request; see raft.Group.Serve.
+	Serve(ctx context.Context, request any, body []byte) (response any, err error)
+	// BeginRest reports whether the replica rests. It then calls ended when the rest ends, at the latest with conn.
+	// It does not block.
+	BeginRest(conn context.Context, req *RestRequest, ended func()) bool
+}
+
+// origin is a value of the contexts that a Mux gives to Group.Serve. They end with the connection.
+type origin struct {
+	sender ServerID
+	mux    context.Context
+}
+
+type originKey struct{}
+
+// WithOrigin returns the context for the requests of a server. mux ends when the Mux is closed.
+func WithOrigin(mux context.Context, sender ServerID) context.Context {
+	return context.WithValue(mux, originKey{}, origin{sender, mux})
+}
+
+// SenderOf returns the server that has sent a request, or "" if no Mux has brought it.
+func SenderOf(ctx context.Context) ServerID {
+	o, _ := ctx.Value(originKey{}).(origin)
+	return o.sender
+}
+
+// BeyondConnection returns the context of the Mux that has brought a request, or else ctx.
+func BeyondConnection(ctx context.Context) context.Context {
+	if o, ok := ctx.Value(originKey{}).(origin); ok {
+		return o.mux
+	}
+	return ctx
+}
