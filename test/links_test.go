@@ -64,7 +64,8 @@ func TestGoClientGuideHasTestedCode(t *testing.T) {
 	t.Parallel()
 	files := repository(t)
 	source := strings.ReplaceAll(textOf(t, files, "test/example/goclient_test.go"), "\t", "")
-	for _, rest := range strings.Split(textOf(t, files, "docs/guides/go-client.md"), "```go\n")[1:] {
+	guides := textOf(t, files, "docs/guides/go-client.md") + textOf(t, files, "docs/guides/go-consumers.md")
+	for _, rest := range strings.Split(guides, "```go\n")[1:] {
 		if code, _, _ := strings.Cut(rest, "```"); !strings.Contains(source, strings.ReplaceAll(code, "\t", "")) {
 			t.Errorf("no test runs this example:\n%s", code)
 		}

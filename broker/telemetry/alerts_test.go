@@ -42,7 +42,8 @@ func TestNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	files = append(files, monitoring.File{Name: "alerts.yaml", Text: rules})
-	for _, page := range []string{"guides/monitoring.md", "guides/when-something-is-wrong.md", "runbooks.md"} {
+	for _, page := range []string{"guides/monitoring.md", "guides/when-something-is-wrong.md", "runbooks.md",
+		"reference/findings.md", "reference/memory.md", "reference/storage.md"} {
 		b, err := os.ReadFile("../../docs/" + page)
 		if err != nil {
 			t.Fatal(err)

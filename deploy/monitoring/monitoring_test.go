@@ -64,13 +64,13 @@ func TestEveryKindHasAnAlert(t *testing.T) {
 	if len(named) == 0 || !slices.Equal(named, leftOut) {
 		t.Errorf("these kinds have alerts:\n%v\nbut the rule for the others leaves out:\n%v", named, leftOut)
 	}
-	guide, err := os.ReadFile("../../docs/guides/when-something-is-wrong.md")
+	reference, err := os.ReadFile("../../docs/reference/findings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, kind := range named {
-		if !strings.Contains(string(guide), "`"+kind+"`") {
-			t.Errorf("an alert waits for the kind %s, which the guide does not list", kind)
+		if !strings.Contains(string(reference), "`"+kind+"`") {
+			t.Errorf("an alert waits for the kind %s, which the reference does not list", kind)
 		}
 	}
 }

@@ -31,7 +31,7 @@ var update = flag.Bool("update", false, "write the texts of the findings into th
 //
 // After why, and after any can-stop but a plain yes, follow the texts of the findings, indented.
 func TestScripts(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/guides/when-something-is-wrong.md")
+	reference, err := os.ReadFile("../../docs/reference/findings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestScripts(t *testing.T) {
 		}
 		var all []string
 		for script := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n\n") {
-			got := run(t, script, string(guide))
+			got := run(t, script, string(reference))
 			if all = append(all, got); got != script && !*update {
 				t.Errorf("%s: the texts differ; -update writes them\n%s\nwant\n%s", file, got, script)
 			}
@@ -59,8 +59,8 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-// run returns a script with the texts of the findings. A finding must have a remedy, and the guide must list its kind.
-func run(t *testing.T, script, guide string) string {
+// run returns a script with the texts of the findings. A finding must have a remedy, and the reference must list its kind.
+func run(t *testing.T, script, reference string) string {
 	t.Helper()
 	lines := slices.DeleteFunc(strings.Split(script, "\n"), func(line string) bool { return strings.HasPrefix(line, "    ") })
 	out := lines[:1:1]
@@ -77,8 +77,8 @@ func run(t *testing.T, script, guide string) string {
 			t.Errorf("%s\n%s => %s, want%s", lines[0], question, got, want)
 		}
 		for _, f := range found {
-			if !strings.Contains(guide, "`"+f.Kind+"`") || len(f.Do) == 0 {
-				t.Errorf("%s: the guide lacks the kind %s, or it has no remedy", lines[0], f.Kind)
+			if !strings.Contains(reference, "`"+f.Kind+"`") || len(f.Do) == 0 {
+				t.Errorf("%s: the reference lacks the kind %s, or it has no remedy", lines[0], f.Kind)
 			}
 			if len(f.Do) > 0 && destroys(&f, f.Do[0].Command) {
 				t.Errorf("%s: the first advice of %s destroys something: %s", lines[0], f.Kind, f.Do[0].Command)

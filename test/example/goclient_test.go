@@ -16,7 +16,8 @@ import (
 	"github.com/tidewire/tidewire/client/go/admin"
 )
 
-// TestGoClientGuide runs the code of docs/guides/go-client.md on three nodes. Each step builds on those before it.
+// TestGoClientGuide runs the code of docs/guides/go-client.md and go-consumers.md on three nodes.
+// Each step builds on those before it.
 func TestGoClientGuide(t *testing.T) {
 	nodes := brokertest.Start(t, brokertest.WithNodes(3))
 	nodes.CreateStream(t, client.StreamConfig{Name: "clicks", Partitions: 2})

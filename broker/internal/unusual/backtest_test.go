@@ -210,7 +210,7 @@ func TestTune(t *testing.T) {
 	}
 }
 
-// TestHeldOut measures the figures of docs/guides/unusual-traffic.md, with the parameters from TestTune.
+// TestHeldOut measures the figures in docs/benchmarks.md, with the parameters from TestTune.
 func TestHeldOut(t *testing.T) {
 	series := realSeries(t, heldOut)
 	for _, c := range []struct {
