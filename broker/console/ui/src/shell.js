@@ -1,5 +1,5 @@
 // The command lines that do what the console does, quoted for a POSIX shell.
-import { asText } from './bytes.js'
+import { asText, fromText } from './bytes.js'
 
 const defaultServer = '127.0.0.1:7420'
 
@@ -8,7 +8,7 @@ const octal = (byte) => `\\${byte.toString(8).padStart(3, '0')}`
 // quote lets printf make control characters, as a terminal would act on them when the user pastes the command.
 export function quote(word) {
   if (/^[\w.,:/+@-][\w.,:/+@=-]*$/.test(word)) return word
-  return `'${word.replaceAll("'", "'\\''").replace(/[\0-\x09\x0b-\x1f\x7f]/g, (c) => `'"$(printf '${octal(c.charCodeAt(0))}')"'`)}'`
+  return `'${word.replaceAll("'", "'\\''").replace(/[\0-\x09\x0b-\x1f\x7f\p{Bidi_Control}]/gu, (c) => `'"$(printf '${Array.from(fromText(c), octal).join('')}')"'`)}'`
 }
 
 // command writes a call of tidewire. flags is a list of [name, value]. The value true stands for a flag without a value; flags with false,

@@ -75,4 +75,15 @@ test('clients', async (t) => {
     await billing.closed
     await page.getByText(`Client ${id} is not connected`).waitFor()
   })
+
+  await t.test('a name cannot reverse the text', async (t) => {
+    await nats(t, port, 'shop\u202egnp.exe')
+    const page = await open(t, node, 'clients')
+    assert.deepEqual(await column(page, 'Clients', 'Name', 1), ['shop\\u202egnp.exe'])
+    const [id] = await column(page, 'Clients', 'Client', 1)
+    await page.getByRole('link', { name: id }).click()
+    await page.getByRole('button', { name: `Disconnect ${id}` }).waitFor()
+    await page.getByText('shop\\u202egnp.exe').first().waitFor()
+    assert.doesNotMatch(await page.content(), /\u202e/)
+  })
 })

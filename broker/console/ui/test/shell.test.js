@@ -5,8 +5,8 @@ import { quote } from '../src/shell.js'
 
 test('a shell reads each quoted word as it was', () => {
   const ascii = Array.from({ length: 127 }, (_, i) => String.fromCharCode(i + 1))
-  const words = ['', 'orders.>', 'ü', "''", ascii.join(''), ...ascii, ...ascii.map((c) => `a${c}b`)]
+  const words = ['', 'orders.>', 'ü', 'a\u202eb', "''", ascii.join(''), ...ascii, ...ascii.map((c) => `a${c}b`)]
   const line = words.map(quote).join(' ')
-  assert.doesNotMatch(line, /[\0-\x09\x0b-\x1f\x7f]/)
+  assert.doesNotMatch(line, /[\0-\x09\x0b-\x1f\x7f\u202e]/)
   assert.deepEqual(execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' }).split('\0').slice(0, -1), words)
 })

@@ -1,6 +1,7 @@
 // The small parts that every page is made of.
 import { useEffect, useId, useRef } from 'preact/hooks'
 import { sentence } from '../format.js'
+import { printable } from '../printable.js'
 
 let firstPage = true
 
@@ -8,7 +9,7 @@ let firstPage = true
 export function Page({ title, kind, actions, children }) {
   const heading = useRef()
   useEffect(() => {
-    document.title = `${title} · Tidewire`
+    document.title = printable(`${title} · Tidewire`)
     if (!firstPage && !heading.current.closest('main').contains(document.activeElement)) {
       heading.current.focus({ preventScroll: true })
       scrollTo(0, 0)
