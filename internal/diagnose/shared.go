@@ -61,9 +61,6 @@ func (s *Snapshot) examineStore(found *Findings, level, format string, why func(
 			ids, reason = append(ids, fmt.Sprint(n.Id)), why(n)
 		}
 	}
-	if len(s.Hidden) > 0 { // it names a stream
-		reason = "only a user who may see all streams gets it"
-	}
 	if len(ids) > 0 {
 		found.add(level, "store-fails", "cluster", format, nodeNames(ids)).unsettling().because("The last error: %s.", reason).
 			do("Check that the object storage is running or mounted, and check its address (tiering.store) and credentials. " +

@@ -38,6 +38,7 @@ type Snapshot struct {
 	refused    *[]*tally                    // and for refusals
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
+	Withheld map[uint64]bool // the streams with consumers that the user may not see
 }
 
 // Node is a member of the cluster, with what it does at present.

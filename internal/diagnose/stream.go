@@ -21,13 +21,13 @@ var streamChecks = []string{"streams: each partition can commit, publishes are a
 func (st *Stream) About() string { return "stream " + st.Name }
 
 // describe says what happens in the stream at present.
-func (st *Stream) describe() string {
+func (st *Stream) describe(withheld bool) string {
 	a := st.Activity
 	said := fmt.Sprintf("%s (%s) in %s; %s published", prose.Plural(a.Records, "record"), prose.Size(a.Bytes), prose.Plural(st.Partitions, "partition"), prose.Rate(a.PublishedRecords))
 	if a.Ack != nil {
 		said += ", acknowledged after " + prose.Span(a.Ack.AsDuration())
 	}
-	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.Consumers), "consumer"))
+	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.Consumers), "consumer")) + youMaySee(withheld)
 	if !st.led() {
 		said += "; partitions without a leader may not be counted"
 	}
@@ -123,7 +123,8 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 // examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
 func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 	a := st.Activity
-	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
+	readLately := a.SinceRead != nil && a.SinceRead.AsDuration() < lately
+	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || s.Withheld[st.Id] || readLately
 	unknown := !st.led() || s.Unanswered || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Activity == nil })
 	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
 		return

@@ -31,9 +31,12 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		}
 		f := found.add(levelWarning, "stream-unmatched", st.About(),
 			"The new records of stream %s match no consumer's filter, but did until %s ago.",
-			st.Name, prose.Roughly(m.Ago)).because("Consumer %s.", prose.SomeNames(filters)).
+			st.Name, prose.Roughly(m.Ago)).
 			do("Correct the subject or the filter. After a change of the filter, " +
 				"a seek delivers the records that retention has kept; interest retention keeps none.")
+		if len(filters) > 0 {
+f.because("Consumer %s.", prose.SomeNames(filters))
+}
 		if t.Words != "" {
 			f.because("A new record has the subject %s.", t.Words)
 		}

@@ -81,7 +81,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
-	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"), prose.Plural(len(s.Consumers), "consumer"), prose.Rate(published))
+	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"), 
+prose.Plural(len(s.Consumers), "consumer")+youMaySee(len(s.Withheld) > 0), prose.Rate(published))
 	if s.Unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
 	}
@@ -113,7 +114,7 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 	if st == nil {
 		return
 	}
-	r.State = st.describe()
+	r.State = st.describe(s.Withheld[st.Id])
 	s.examineStreams(&r.Findings, []*Stream{st})
 	s.examineRetention(&r.Findings, st)
 	s.examineConsumers(&r.Findings, st.Consumers)
@@ -139,7 +140,8 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 		}
 	}
 	s.examineConsumers(&r.Findings, matching)
-	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer has a filter that matches it"
+	withheld := slices.ContainsFunc(streams, func(st *Stream) bool { return s.Withheld[st.Id] })
+	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer" + youMaySee(withheld) + " has a filter that matches it"
 	if len(readers) > 0 {
 		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)
 	}
@@ -185,4 +187,12 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 		examineArrivals(found, st)
 	}
 	examineMoves(found, streams)
+}
+
+// youMaySee follows a count of consumers that may be incomplete.
+func youMaySee(withheld bool) string {
+	if withheld {
+		return " that you may see"
+	}
+	return ""
 }

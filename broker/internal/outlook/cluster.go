@@ -53,10 +53,12 @@ func (c *Cluster) node(id uint64) *Node {
 
 func (n *Node) known() bool { return n.Report != nil && n.Report.In != nil }
 
-// Answer forecasts for the cluster under some assumptions. It names no stream that is hidden, and none of its consumers.
+// Answer forecasts for the cluster under some assumptions. It names no stream that is hidden, and only the consumers
+// that are shown.
 //
 // Errors: AssumptionError; that of ctx.
-func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption, hidden func(stream string) bool) (*adminv1.GetClusterForecastResponse, error) {
+func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption, hidden func(stream string) bool,
+	shown func(*adminv1.ConsumerForecast) bool) (*adminv1.GetClusterForecastResponse, error) {
 	if len(assumptions) > mostAssumptions {
 		return nil, refuse("there may be at most %d", mostAssumptions)
 	}
@@ -77,7 +79,7 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		}
 		if d.Report != nil {
 			for _, con := range d.Report.consumers(a) {
-				if hidden(con.Stream) {
+				if !shown(con.ConsumerForecast) {
 					continue
 				}
 				if one.Forecast.Consumers = append(one.Forecast.Consumers, con.ConsumerForecast); con.losesBefore(first) {

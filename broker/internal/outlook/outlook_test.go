@@ -89,11 +89,12 @@ func (s shop) place(lost []uint64, added int) map[uint64][]uint64 {
 	return moved
 }
 
+func allShown(*adminv1.ConsumerForecast) bool { return true }
 func nothingHidden(string) bool { return false }
 
 func ask(t *testing.T, c *Cluster, all ...*assumption) *answer {
 	t.Helper()
-	got, err := c.Answer(t.Context(), all, nothingHidden)
+	got, err := c.Answer(t.Context(), all, nothingHidden, allShown)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -276,11 +277,11 @@ func TestFirstLoss(t *testing.T) {
 // The answer names nothing that is hidden, and a hidden stream is refused like one that does not exist.
 func TestHidden(t *testing.T) {
 	c, all := withReaders(map[string]float64{"stopped": 0}), func(string) bool { return true }
-	got, err := c.Answer(t.Context(), []*assumption{{Traffic: 3}}, all)
+	got, err := c.Answer(t.Context(), []*assumption{{Traffic: 3}}, all, func(*adminv1.ConsumerForecast) bool { return false })
 	if text := got.String(); err != nil || strings.Contains(text, "orders") || strings.Contains(text, "stopped") || got.MajorityLoss.GetTime() == nil || len(got.Fixes) != 1 {
 		t.Errorf("%v: %s", err, text)
 	}
-	if _, err := c.Answer(t.Context(), []*assumption{keep(2, 0)}, all); err != AssumptionError(`there is no stream "orders"`) {
+	if _, err := c.Answer(t.Context(), []*assumption{keep(2, 0)}, all, allShown); err != AssumptionError(`there is no stream "orders"`) {
 		t.Error(err)
 	}
 }
@@ -301,14 +302,14 @@ func TestWrongAssumptions(t *testing.T) {
 		"between a second and":   {keep(0, -day)},
 		"there may be at most 3": slices.Repeat([]*assumption{{Traffic: 1}}, mostAssumptions+1),
 	} {
-		_, err := three.cluster().Answer(t.Context(), all, nothingHidden)
+		_, err := three.cluster().Answer(t.Context(), all, nothingHidden, allShown)
 		if wrong, _ := errors.AsType[AssumptionError](err); !strings.Contains(string(wrong), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := three.cluster().Answer(ctx, nil, nothingHidden); !errors.Is(err, context.Canceled) {
+	if _, err := three.cluster().Answer(ctx, nil, nothingHidden, allShown); !errors.Is(err, context.Canceled) {
 		t.Errorf("without a caller: %v", err)
 	}
 }

@@ -125,15 +125,6 @@ func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
 	return s.node.Sees(calls.Caller(ctx))
 }
 
-// hides returns a function that reports whether the caller may not know of the stream with a name, or there is none.
-func (s *Server) hides(ctx context.Context) func(stream string) bool {
-	state, sees := s.node.State(), s.sees(ctx)
-	return func(stream string) bool {
-		st := state.Stream(stream)
-		return st == nil || !sees(st)
-	}
-}
-
 // authorize returns an error if the caller may not use the method on the stream that the request names.
 func (s *Server) authorize(id *auth.Identity, method string, request any) error {
 	action, known := access[method]

@@ -210,19 +210,14 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	if unconfirmed != nil && len(out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
 		return nil, unconfirmed
 	}
-	unaudited := func(_ auth.Action, _ string, filters ...string) error { // a list is no attempt to use what it leaves out
-		if !s.node.MayList(calls.Caller(ctx), filters) {
-			return auth.ErrDenied
-		}
-		return nil
-	}
+	v := s.viewerOf(ctx)
 	for names := 0; len(found) > 0; {
 		if names == min(size, 1000) {
 			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[len(out.Consumers)-1].Name))
 			break
 		}
 		n := ofFirst(found)
-		groups := [][]api.ConsumerState{usable(unaudited, found[:n], toLook)}
+		groups := [][]api.ConsumerState{usable(v.mayList, found[:n], toLook)}
 		found, out.Withheld = found[n:], out.Withheld || len(groups[0]) < n
 		if len(groups[0]) == 0 {
 			continue

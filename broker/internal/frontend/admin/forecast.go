@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,7 +10,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// GetForecast implements adminv1.NodeServiceServer. It leaves out the streams that the caller may not see.
+// GetForecast implements adminv1.NodeServiceServer. It leaves out what the caller may not see.
 func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest) (*adminv1.GetForecastResponse, error) {
 	return s.ShowForecast(ctx, s.node.Forecast())
 }
@@ -22,12 +21,8 @@ func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*a
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.node.Info().ID,
 			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
 	}
-	hidden := s.hides(ctx)
-	out := proto.CloneOf(latest)
-	if out.Disk != nil && hidden(out.Disk.Stream) {
-		out.Disk.Stream = ""
-	}
-	out.Consumers = slices.DeleteFunc(out.Consumers, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
+	out, v := proto.CloneOf(latest), s.viewerOf(ctx)
+	out.Disk, out.Consumers = v.diskForecast(out.Disk), only(out.Consumers, v.seesForecast)
 	return &adminv1.GetForecastResponse{Forecast: out}, nil
 }
 
@@ -37,7 +32,8 @@ func (s *Server) GetClusterForecast(ctx context.Context, r *adminv1.GetClusterFo
 	if err != nil {
 		return nil, err
 	}
-	out, err := all.Answer(ctx, r.Assumptions, s.hides(ctx))
+	v := s.viewerOf(ctx)
+	out, err := all.Answer(ctx, r.Assumptions, v.hides, v.seesForecast)
 	if wrong, ok := errors.AsType[outlook.AssumptionError](err); ok {
 		return nil, badField("assumptions", "%s", wrong)
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -21,26 +20,9 @@ type look struct {
 	state *adminv1.ClusterState // shares its messages with the snapshot
 }
 
-// viewer says what a caller may see. Only one goroutine at a time may use it.
-type viewer struct {
-	sees    func(*cluster.Stream) bool
-	reads   func(filters []string) bool
-	clients bool   // it may see the clients of all users
-	user    string // it may see the refusals and credentials of this user in any case
-}
-
-func (s *Server) viewerOf(ctx context.Context) viewer {
-	id := calls.Caller(ctx)
-	v := viewer{sees: s.sees(ctx), reads: func(filters []string) bool { return s.node.MayRead(id, filters) }, clients: s.node.SeesClients(id)}
-	if id != nil {
-		v.user = id.Name
-	}
-	return v
-}
-
 // Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
 func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, true, ""}, list)
+	l, err := s.look(ctx, nodeViewer(s.node.State()), list)
 	if err != nil {
 		return nil, err
 	}
@@ -59,12 +41,12 @@ func (s *Server) allConsumers(ctx context.Context) ([]api.ConsumerState, []api.S
 }
 
 // look asks all nodes. If list is nil, it leaves out what needs the disks: the consumers, and the size of deleted streams.
-func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error) {
+func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error) {
 	from, err := s.node.Cluster()
 	if err != nil {
 		return nil, err
 	}
-	catalog, await := s.node.State(), func() (stored, bool) { return stored{}, false }
+	catalog, await := v.catalog, func() (stored, bool) { return stored{}, false }
 	if list != nil {
 		await = s.readStored(ctx, catalog, list)
 	}
@@ -78,51 +60,56 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 		l.state.Nodes = append(l.state.Nodes, l.info.Nodes[i].proto())
 	}
 	read, inTime := await()
-	seen := make(map[uint64]bool)
 	for _, st := range slices.SortedFunc(maps.Values(catalog.Streams), byPlace) {
-		seen[st.ID] = v.sees(st)
 		p := s.toProto(st, false)
 		p.DeletedBytes, p.NatsSettings = read.deletedBytes[st.ID], ""
 		l.state.Streams = append(l.state.Streams, p)
 	}
-	unwatched := make(map[string]bool)
-	for i := range read.consumers {
-		if c := &read.consumers[i]; c.Unwatched() && seen[c.Stream.ID] {
-			unwatched[c.Name] = true
-		}
+	var unwatched map[string]bool
+	if list != nil {
+		l.state.Consumers, unwatched = consumersFor(v, &read)
 	}
-	l.state.Consumers = consumersFor(v, seen, &read)
+	activity := l.state.Activity
+	activity.Nodes = v.activity(activity.Nodes)
 
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
-	l.Unwatched = unwatched
+	for _, n := range l.Nodes {
+		n.NodeFacts = v.facts(n.NodeFacts)
+	}
+	l.Unwatched, l.Withheld = unwatched, make(map[uint64]bool)
+	for c, listed := range v.listed {
+		if !listed {
+			l.Withheld[c.stream] = true
+		}
+	}
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
-	l.hideFacts(v, catalog, seen)
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
-	l.Autopilot = autopilotOf(catalog, &l.info, func(st *cluster.Stream) bool { return seen[st.ID] })
-	hidden := func(name string) bool { st := catalog.Stream(name); return st == nil || !seen[st.ID] }
-	l.Hide(hidden)
-	hideActivity(l.state.Activity, hidden)
-	unseen := func(st *adminv1.Stream) bool { return !seen[st.Id] }
+	l.Autopilot = autopilotOf(catalog, &l.info, v.sees)
+	l.Hide(v.hides)
+	activity.Streams = only(activity.Streams, v.seesActivity)
+	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalog.Streams[st.Id]) }
 	l.state.Streams, l.Deleted = slices.DeleteFunc(l.state.Streams, unseen), slices.DeleteFunc(l.Deleted, unseen)
 	return l, nil
 }
 
-// consumersFor returns the consumers of the streams that are seen, with their partitions. Keys and errors are only for those who may read them.
-func consumersFor(v viewer, seen map[uint64]bool, read *stored) (all []*adminv1.Consumer) {
-	states := slices.DeleteFunc(read.consumers, func(c api.ConsumerState) bool { return !seen[c.Stream.ID] })
-	for i := range states {
-		if r := states[i].OldestRecord; r != nil && !v.reads(states[i].Config.Filters) {
-			states[i].OldestRecord = &api.UnfinishedRecord{Offset: r.Offset, Failures: r.Failures, Rejected: r.Rejected}
+// consumersFor returns the consumers that the viewer may see, with their partitions.
+func consumersFor(v *viewer, read *stored) (all []*adminv1.Consumer, unwatched map[string]bool) {
+	unwatched = make(map[string]bool)
+	for _, states := range v.listable(read.consumers) {
+		for i := range states {
+			c := &states[i]
+			if r := c.OldestRecord; r != nil && !v.reads(c.Config.Filters) {
+				c.OldestRecord = &api.UnfinishedRecord{Offset: r.Offset, Failures: r.Failures, Rejected: r.Rejected}
+			}
+			if c.Unwatched() {
+				unwatched[c.Name] = true
+			}
 		}
+		all = append(all, merge(states, read.silent, true))
 	}
-	slices.SortFunc(states, byPartition)
-	for len(states) > 0 {
-		n := ofFirst(states)
-		all, states = append(all, merge(states[:n], read.silent, true)), states[n:]
-	}
-	return all
+	return all, unwatched
 }
 
 // stored is the part of a look that needs the disks.

@@ -1,46 +1,136 @@
 package admin
 
 import (
+	"maps"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// hideFacts takes from the nodes what the viewer may not see. seen has the ids of its streams.
-func (l *look) hideFacts(v viewer, catalog *cluster.State, seen map[uint64]bool) {
-	own := func(user string) bool { return v.clients || v.user != "" && v.user == user }
-	for _, n := range l.Nodes {
-		if !v.clients {
-			n.Publishers, n.Load.Held, n.Load.Busiest = nil, 0, diagnose.BusyClient{}
+// This file is the allow list for what the nodes report. A field that it does not name reaches no finding, and a kind of
+// failure that it does not name is only for those who may see all clients.
+
+// facts returns what the viewer may know of a node.
+func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
+	out := diagnose.NodeFacts{
+		Port: n.Port, DialError: n.DialError, GivenUp: n.GivenUp, Revoked: n.Revoked, Joined: n.Joined, Clock: n.Clock,
+		DelaysMoves: n.DelaysMoves, Reaches: n.Reaches, Hears: n.Hears, Starting: n.Starting, Stopping: n.Stopping,
+		DiskHangs: n.DiskHangs, DiskFloor: n.DiskFloor, DiskSpare: n.DiskSpare, Freeing: n.Freeing, NoInodes: n.NoInodes,
+		Certificates: n.Certificates, Restarts: n.Restarts, MoreDamaged: n.MoreDamaged, Budgets: n.Budgets,
+		Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,
+		Hosts: n.Hosts, Stored: n.Stored, // findings compare these, and never show them
+
+		Load:        diagnose.ConnectionLoad{Open: n.Load.Open, Limit: n.Load.Limit},
+		Unmoved:     v.storeError(n.Unmoved),
+		Unread:      v.storeError(n.Unread),
+		Traffic:     maps.Clone(n.Traffic),
+		Damaged:     only(n.Damaged, func(d diagnose.Damage) bool { return !v.hides(d.Stream) }),
+		Credentials: only(n.Credentials, func(c diagnose.Credential) bool { return v.seesUser(c.User) }),
+		Reached:     only(n.Reached, v.seesQuota),
+		KafkaGroups: only(n.KafkaGroups, v.seesKafkaGroup),
+	}
+	if v.clients {
+		out.Load, out.Publishers = n.Load, n.Publishers
+	}
+	maps.DeleteFunc(out.Traffic, func(stream string, _ diagnose.Traffic) bool { return v.hides(stream) })
+	for _, m := range n.MustLead {
+		if v.hides(m.Stream) {
+			m = diagnose.MustLead{} // it still keeps the node from stopping
 		}
-		n.Credentials = slices.DeleteFunc(n.Credentials, func(c diagnose.Credential) bool { return !own(c.User) })
-		n.KafkaGroups = slices.DeleteFunc(n.KafkaGroups, func(g diagnose.KafkaGroup) bool {
-			return slices.ContainsFunc(g.Streams, func(id uint64) bool { return !seen[id] })
-		})
-		n.Reached = slices.DeleteFunc(n.Reached, func(r diagnose.Reached) bool {
-			return !v.clients && !slices.Contains(auth.Holders(catalog.CurrentAccess().Rules, r.Who), v.user)
-		})
-		n.Failures = slices.DeleteFunc(n.Failures, func(f diagnose.Failure) bool {
-			switch {
-			case f.Kind == diagnose.Refused, f.Kind == diagnose.ShortLived, f.Kind == diagnose.ReaderLags:
-				return !own(f.User) || f.Topic != "" && catalog.Stream(f.Topic) != nil
-			case f.Kind == diagnose.ClientLost, f.Kind == diagnose.ClientSlow, f.Kind == diagnose.ClientReset:
-				return !v.clients
-			case f.Kind == diagnose.Background: // its stream may be purged
-				return !v.clients && !seen[f.Stream]
-			case f.Stream != 0:
-				return !seen[f.Stream]
-			}
-			return f.Consumer != "" && !v.clients
-		})
-		for i := range n.Failures {
-			f := &n.Failures[i]
-			// The reason for a Kafka refusal is written for operators, and may name other users.
-			if f.Filters != nil && !v.reads(f.Filters) || f.Code != "" && f.Code != diagnose.OffsetOutOfRange && f.Topic == "" && !v.clients {
-				f.Words = ""
-			}
+		out.MustLead = append(out.MustLead, m)
+	}
+	for _, f := range only(n.Failures, v.seesFailure) {
+		if !v.seesWords(&f) {
+			f.Words = ""
+		}
+		out.Failures = append(out.Failures, f)
+	}
+	return out
+}
+
+// storeError returns what the viewer learns of an error of object storage, which may name any stream.
+func (v *viewer) storeError(text string) string {
+	if text != "" && len(only(v.catalog.Living(), v.sees)) < len(v.catalog.Living()) {
+		return "only a user who may see all streams gets it"
+	}
+	return text
+}
+
+func (v *viewer) seesQuota(r diagnose.Reached) bool {
+	return v.clients || slices.Contains(auth.Holders(v.catalog.CurrentAccess().Rules, r.Who), v.user)
+}
+
+func (v *viewer) seesKafkaGroup(g diagnose.KafkaGroup) bool {
+	return !slices.ContainsFunc(g.Streams, func(id uint64) bool { return !v.seesConsumer(v.catalog.Streams[id], g.Name) })
+}
+
+func (v *viewer) seesFailure(f diagnose.Failure) bool {
+	st := v.catalog.Streams[f.Stream]
+	switch f.Kind {
+	case diagnose.Exhausted, diagnose.PeerFailed, diagnose.LinkLost, diagnose.JoinsAsNew:
+		return true
+	case diagnose.Refused, diagnose.ShortLived, diagnose.ReaderLags:
+		createdSince := f.Topic != "" && v.catalog.Stream(f.Topic) != nil
+		return v.seesUser(f.User) && !createdSince
+	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Matched, diagnose.Unmatched:
+		return v.seesStream(st)
+	case diagnose.Background: // its stream may be purged
+		return v.clients || v.seesStream(st)
+	case diagnose.Redelivered, diagnose.DeadLettered, diagnose.Dropped, diagnose.Rebalanced, diagnose.AckLimit, diagnose.Rewound:
+		if f.Stream != 0 {
+			return v.seesConsumer(st, f.Consumer)
 		}
 	}
+	return v.clients
+}
+
+// seesWords reports whether a viewer who sees a failure also gets its text.
+func (v *viewer) seesWords(f *diagnose.Failure) bool {
+	if f.Filters != nil { // it may quote a record
+		return v.reads(f.Filters)
+	}
+	// The reason for a Kafka refusal is written for operators, and may name other users.
+	forOperators := f.Code != "" && f.Code != diagnose.OffsetOutOfRange && f.Topic == ""
+	return v.clients || !forOperators
+}
+
+// activity returns what the viewer may know of the work of the nodes.
+func (v *viewer) activity(all []*adminv1.NodeActivity) (shown []*adminv1.NodeActivity) {
+	for _, n := range all {
+		out := &adminv1.NodeActivity{
+			Node: n.Node, Connections: n.Connections, PublishedRecords: n.PublishedRecords, StoredBytes: n.StoredBytes,
+			Sync: n.Sync, WriteAge: n.WriteAge, PublishMemory: n.PublishMemory, DiskFull: n.DiskFull, FullAfter: n.FullAfter,
+			ClockDistrusted: n.ClockDistrusted, CatalogOlder: n.CatalogOlder, SegmentBytes: n.SegmentBytes,
+
+			DiskForecast:      v.diskForecast(n.DiskForecast),
+			SizeLimits:        only(n.SizeLimits, func(l *adminv1.SizeLimit) bool { return !v.hides(l.Stream) }),
+			ConsumerForecasts: only(n.ConsumerForecasts, v.seesForecast),
+		}
+		if !v.hides(n.FillingStream) {
+			out.FillingStream = n.FillingStream
+		}
+		if !v.hides(n.LargestStream) {
+			out.LargestStream, out.LargestBytes = n.LargestStream, n.LargestBytes
+		}
+		shown = append(shown, out)
+	}
+	return shown
+}
+
+func (v *viewer) seesActivity(st *adminv1.StreamActivity) bool { return !v.hides(st.Name) }
+
+func (v *viewer) diskForecast(d *adminv1.DiskForecast) *adminv1.DiskForecast {
+	if d = proto.CloneOf(d); d != nil && v.hides(d.Stream) {
+		d.Stream = ""
+	}
+	return d
+}
+
+// only returns a new slice with the allowed elements.
+func only[T any](all []T, allowed func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !allowed(one) })
 }

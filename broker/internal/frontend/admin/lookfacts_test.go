@@ -1,19 +1,142 @@
 package admin
 
 import (
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
 )
 
-func TestOnlyOperatorsSeeClients(t *testing.T) {
-	for clients, want := range map[bool]int{false: 0, true: 1} {
-		n := &diagnose.Node{NodeFacts: diagnose.NodeFacts{Publishers: []diagnose.Publisher{{Stream: "orders"}},
-			Failures: []diagnose.Failure{{Cause: diagnose.Cause{Kind: diagnose.ClientLost}}}}}
-		l := look{Snapshot: &diagnose.Snapshot{Nodes: []*diagnose.Node{n}}}
-		if l.hideFacts(viewer{clients: clients, user: "shop"}, new(cluster.State), nil); len(n.Publishers) != want || len(n.Failures) != want {
-			t.Errorf("may see clients: %t; gets %+v and %+v", clients, n.Publishers, n.Failures)
+// filled returns a T in which no exported field is zero, and each text is "private".
+func filled[T any]() *T {
+	var fill func(v reflect.Value) reflect.Value
+	fill = func(v reflect.Value) reflect.Value {
+		one := func(t reflect.Type) reflect.Value { return fill(reflect.New(t).Elem()) }
+		switch t := v.Type(); t.Kind() {
+		case reflect.String:
+			v.SetString("private")
+		case reflect.Bool:
+			v.SetBool(true)
+		case reflect.Pointer:
+			v.Set(one(t.Elem()).Addr())
+		case reflect.Slice:
+			v.Set(reflect.Append(v, one(t.Elem())))
+		case reflect.Map:
+			v.Set(reflect.MakeMap(t))
+			v.SetMapIndex(one(t.Key()), one(t.Elem()))
+		case reflect.Struct:
+			if at, ok := v.Addr().Interface().(*time.Time); ok {
+				*at = time.Unix(1, 0)
+			}
+			for field, value := range v.Fields() {
+				if field.IsExported() {
+					fill(value)
+				}
+			}
+		default:
+			v.Set(reflect.ValueOf(1).Convert(t))
+		}
+		return v
+	}
+	out := new(T)
+	fill(reflect.ValueOf(out).Elem())
+	return out
+}
+
+// withPrivateStream returns a catalog whose stream 1 has the name "private".
+func withPrivateStream(t *testing.T) *cluster.State {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	files, err := storage.OSFS(dir)
+	check(err)
+	defer files.Close()
+	log, err := storage.Open(storage.Config{FS: files, Dir: "catalog", Partition: cluster.CatalogGroup})
+	check(err)
+	defer log.Close()
+	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"))
+	check(err)
+	defer store.Close()
+	stable, err := store.Group(cluster.CatalogGroup)
+	check(err)
+	c, err := cluster.OpenCatalog(t.Context(), cluster.CatalogConfig{Node: 1, Server: "1.1", Log: log, Stable: stable,
+		Fatal: func(err error) { t.Error(err) }})
+	check(err)
+	defer c.Stop()
+	_, err = c.CreateStream(t.Context(), cluster.StreamSpec{Name: "private"})
+	check(err)
+	return c.State()
+}
+
+// A new field fails this test until lookfacts.go says who may see it.
+func TestOperatorSeesAllFacts(t *testing.T) {
+	v := nodeViewer(withPrivateStream(t))
+	v.reads = v.lists
+	facts, activity := *filled[diagnose.NodeFacts](), filled[adminv1.NodeActivity]()
+	if got := v.facts(facts); !reflect.DeepEqual(got, facts) {
+		t.Errorf("got  %+v\nwant %+v", got, facts)
+	}
+	if got := v.activity([]*adminv1.NodeActivity{activity})[0]; !proto.Equal(got, activity) {
+		t.Errorf("got  %v\nwant %v", got, activity)
+	}
+}
+
+func TestGuestSeesNoNames(t *testing.T) {
+	v := nodeViewer(withPrivateStream(t))
+	v.clients, v.user, v.lists, v.sees = false, "guest", v.reads, func(*cluster.Stream) bool { return false }
+	facts := *filled[diagnose.NodeFacts]()   // with a failure of a kind that only a later version knows
+	facts.DialError, facts.Budgets = "", nil // these are about the node alone
+	got := fmt.Sprintf("%+v %v", v.facts(facts), v.activity([]*adminv1.NodeActivity{filled[adminv1.NodeActivity]()}))
+	if strings.Contains(got, "private") || !strings.Contains(got, "Unread:only a user who may see all streams") {
+		t.Error(got)
+	}
+}
+
+// Groups, failures and forecasts show a consumer to the same callers as the list of consumers does.
+func TestFactsOfConsumers(t *testing.T) {
+	catalog := withPrivateStream(t)
+	st := catalog.Stream("private")
+	facts, activity := *filled[diagnose.NodeFacts](), []*adminv1.NodeActivity{filled[adminv1.NodeActivity]()}
+	facts.Failures[0].Kind = diagnose.Rebalanced
+	for name, c := range map[string]struct {
+		mayRead, filters []string
+		want             int
+	}{
+		"publisher":                 {nil, []string{"private.eu"}, 0},
+		"reader of its subject":     {[]string{"private.eu"}, []string{"private.eu"}, 1},
+		"reader of another subject": {[]string{"private.us"}, []string{"private.eu"}, 0},
+		"it reads more streams":     {st.Subjects, []string{">"}, 0},
+		"no commit, reader of part": {[]string{"private.eu"}, nil, 0},
+		"no commit, reader of all":  {st.Subjects, nil, 1},
+	} {
+		v := nodeViewer(catalog)
+		v.clients, v.lists = false, func(filters []string) bool { return slices.Equal(filters, c.mayRead) }
+		v.load = func() []api.ConsumerState {
+			if c.filters == nil {
+				return nil
+			}
+			return []api.ConsumerState{{Name: "private", Stream: st, Config: wire.ConsumerConfig{Filters: c.filters}}}
+		}
+		got, forecasts := v.facts(facts), v.activity(activity)[0].ConsumerForecasts
+		if len(got.KafkaGroups) != c.want || len(got.Failures) != c.want || len(forecasts) != c.want || got.Publishers != nil {
+			t.Errorf("%s gets %+v and %v, want %d of each", name, got, forecasts, c.want)
 		}
 	}
 }

@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// viewer decides which streams, consumers and clients one caller may know of. Only one goroutine at a time may use it.
+type viewer struct {
+	catalog *cluster.State
+	sees    func(*cluster.Stream) bool
+	lists   func(filters []string) bool // it may see a consumer with these filters
+	reads   func(filters []string) bool // and what its records contain
+	clients bool                        // it may see the clients of all users
+	user    string                      // it may see the refusals and credentials of this user in any case
+
+	load   func() []api.ConsumerState // asks all nodes for their consumers
+	listed map[consumerIn]bool        // the verdicts of listable; nil: not loaded
+}
+
+// consumerIn identifies a consumer. Teams can use the same name in different streams.
+type consumerIn struct {
+	stream uint64
+	name   string
+}
+
+func (s *Server) viewerOf(ctx context.Context) *viewer {
+	id := calls.Caller(ctx)
+	v := &viewer{catalog: s.node.State(), sees: s.sees(ctx), clients: s.node.SeesClients(id),
+		lists: func(filters []string) bool { return s.node.MayList(id, filters) },
+		reads: func(filters []string) bool { return s.node.MayRead(id, filters) }}
+	v.load = func() []api.ConsumerState {
+		read, _ := s.readStored(ctx, v.catalog, s.allConsumers)()
+		return read.consumers
+	}
+	if id != nil {
+		v.user = id.Name
+	}
+	return v
+}
+
+// nodeViewer is the node itself. It sees all but the contents of records.
+func nodeViewer(catalog *cluster.State) *viewer {
+	return &viewer{catalog: catalog, clients: true, sees: func(*cluster.Stream) bool { return true },
+		lists: func([]string) bool { return true }, reads: func([]string) bool { return false }}
+}
+
+func (v *viewer) seesStream(st *cluster.Stream) bool { return st != nil && v.sees(st) }
+func (v *viewer) hides(stream string) bool           { return !v.seesStream(v.catalog.Stream(stream)) }
+func (v *viewer) seesUser(user string) bool          { return v.clients || v.user != "" && v.user == user }
+
+// mayList implements scope.Rights. It audits nothing: a list is no attempt to use what it leaves out.
+func (v *viewer) mayList(_ auth.Action, _ string, filters ...string) error {
+	if !v.lists(filters) {
+		return auth.ErrDenied
+	}
+	return nil
+}
+
+// listable returns the states that ListConsumers would show, by consumer. It takes over all.
+func (v *viewer) listable(all []api.ConsumerState) (shown [][]api.ConsumerState) {
+	v.listed = make(map[consumerIn]bool)
+	mark := func(states []api.ConsumerState, listed bool) {
+		for i := range states {
+			v.listed[consumerIn{states[i].Stream.ID, states[i].Name}] = listed
+		}
+	}
+	all = slices.DeleteFunc(all, func(c api.ConsumerState) bool { return !v.sees(c.Stream) })
+	slices.SortFunc(all, byPartition)
+	mark(all, false)
+	for len(all) > 0 {
+		n := ofFirst(all)
+		if states := usable(v.mayList, all[:n], toLook); len(states) > 0 {
+			mark(states, true)
+			shown = append(shown, states)
+		}
+		all = all[n:]
+	}
+	return shown
+}
+
+// seesConsumer reports whether the caller may know of a consumer of a stream. One whose filters are unknown, such as a Kafka
+// group before its first commit, counts as a reader of the whole stream.
+func (v *viewer) seesConsumer(st *cluster.Stream, name string) bool {
+	if !v.seesStream(st) {
+		return false
+	}
+	if v.listed == nil && !v.lists([]string{">"}) {
+		v.listable(v.load())
+	}
+	if listed, known := v.listed[consumerIn{st.ID, name}]; known {
+		return listed
+	}
+	return v.lists(st.AllSubjects())
+}
+
+func (v *viewer) seesForecast(c *adminv1.ConsumerForecast) bool {
+	return v.seesConsumer(v.catalog.Stream(c.Stream), c.Consumer)
+}
