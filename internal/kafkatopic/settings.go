@@ -1,6 +1,6 @@
-// Package kafkatopic has the topic configs of Kafka: which ones exist, how a stream stores them, and which values hold.
+// Package kafkatopic has the topic configs of Kafka: which ones exist, and which values hold.
 //
-// A stream stores each value that a client has asked for in a note, under "kafka." and the name of the config.
+// A stream stores each value that a client has asked for in a note; see package streamnotes.
 // Retention limits that apply are fields of the stream instead, and cleanup.policy is not part of Settings.
 package kafkatopic
 
@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	notePrefix = "kafka."
-	maxValue   = 256 // bytes
+	maxValue = 256 // bytes
 
 	// MinTombstoneTime is how long every compacted stream keeps a tombstone. Replicas that catch up rely on it.
 	MinTombstoneTime = 24 * time.Hour
@@ -23,17 +22,6 @@ const (
 
 // Settings are the values that clients have asked for, by the name of the config.
 type Settings map[string]string
-
-// FromNotes returns the settings in the notes of a stream. The result is never nil.
-func FromNotes(notes map[string]string) Settings {
-	s := make(Settings)
-	for i := 0; i < len(Configs) && len(notes) > 0; i++ {
-		if value := notes[notePrefix+Configs[i].Name]; value != "" {
-			s[Configs[i].Name] = value
-		}
-	}
-	return s
-}
 
 // Parse returns the settings in a result of List. With an error, it returns the valid ones.
 func Parse(list []string) (s Settings, err error) {
@@ -55,27 +43,6 @@ func (s Settings) List() (list []string) {
 	return list
 }
 
-// NoteChanges returns the notes to set so that a stream with the given notes has exactly s. An empty one is removed.
-func (s Settings) NoteChanges(notes map[string]string) map[string]string {
-	changes := make(map[string]string)
-	for _, c := range Configs {
-		if notes[notePrefix+c.Name] != s[c.Name] {
-			changes[notePrefix+c.Name] = s[c.Name]
-		}
-	}
-	return changes
-}
-
-// DescribeChanges returns a phrase for each setting in a change of notes, for the audit log.
-func DescribeChanges(changes map[string]string) (phrases []string) {
-	for _, c := range Configs {
-		if value, changed := changes[notePrefix+c.Name]; changed {
-			phrases = append(phrases, fmt.Sprintf("%s %q", c.Name, value))
-		}
-	}
-	return phrases
-}
-
 // Set checks a value and stores it.
 func (s Settings) Set(name, value string) error {
 	c, value := find(name), strings.TrimSpace(value)
@@ -91,12 +58,6 @@ func (s Settings) Set(name, value string) error {
 		delete(s, name)
 	}
 	return nil
-}
-
-// UsesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a record, in a stream
-// with these notes. It does not allocate.
-func UsesLogAppendTime(notes map[string]string) bool {
-	return notes[notePrefix+TimestampType] == LogAppendTime
 }
 
 // CompactionLag returns how long compaction leaves a record alone.

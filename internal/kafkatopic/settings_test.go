@@ -27,7 +27,7 @@ func FuzzSettings(f *testing.F) {
 		if s.Set(name, value) != nil {
 			return
 		}
-		restored, err := Parse(FromNotes(s.NoteChanges(nil)).List())
+		restored, err := Parse(s.List())
 		if err != nil || !maps.Equal(restored, s) || !utf8.ValidString(s[name]) || s.CompactionLag() < 0 {
 			t.Errorf("%q became %q: %v", s, restored, err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -94,12 +95,12 @@ func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
 		return c.Note
 	}
 	_, name, dotted := strings.Cut(c.Name, ".")
-	if note := st.Notes[external.NotePrefix+name]; note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
+	if note := streamnotes.NATSConsumers.Of(name).In(st.Notes); note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
 		return note
 	}
 	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
-		for key, note := range st.Notes {
-			if name, ok := strings.CutPrefix(key, external.NotePrefix); ok && importnames.ConsumerName(st.Name, name) == c.Name {
+		for name, note := range streamnotes.NATSConsumers.All(st.Notes) {
+			if importnames.ConsumerName(st.Name, name) == c.Name {
 				return note
 			}
 		}

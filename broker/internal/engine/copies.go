@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -27,21 +28,20 @@ type Copy struct {
 }
 
 const (
-	copyNotePrefix = "copy."
-	mostCopies     = 64 // of one stream; concurrent calls can exceed it, but not cluster.MaxNotes
-	longestPlace   = 1 << 10
+	mostCopies   = 64 // of one stream; concurrent calls can exceed it, but not cluster.MaxNotes
+	longestPlace = 1 << 10
 )
 
 var registeredKinds = []string{"backup", "mirror", "restored stream"}
 
-func (c *Copy) noteName() string {
-	return fmt.Sprintf("%s%x", copyNotePrefix, wire.IDOf(c.Kind+" "+c.Place))
+func (c *Copy) note() streamnotes.Text {
+	return streamnotes.Copies.Of(fmt.Sprintf("%x", wire.IDOf(c.Kind+" "+c.Place)))
 }
 
 func registeredCopies(st *cluster.Stream) (all []Copy) {
-	for name, note := range st.Notes {
+	for _, note := range streamnotes.Copies.All(st.Notes) {
 		var one Copy
-		if strings.HasPrefix(name, copyNotePrefix) && json.Unmarshal([]byte(note), &one) == nil {
+		if json.Unmarshal([]byte(note), &one) == nil {
 			all = append(all, one)
 		}
 	}
@@ -62,7 +62,7 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	case !slices.Contains(registeredKinds, kind) || place == "" || len(place) > longestPlace || strings.ContainsFunc(place, unicode.IsControl):
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
 			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters", registeredKinds, longestPlace)}
-	case st.Notes[one.noteName()] != "":
+	case one.note().In(st.Notes) != "":
 		return nil
 	case len(registeredCopies(st)) >= mostCopies:
 		return &wire.Error{Code: wire.CodeLimit, Value: mostCopies, Message: fmt.Sprintf(
@@ -70,7 +70,7 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	}
 	note, err := json.Marshal(one)
 	if err == nil {
-		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: cluster.Notes{one.noteName(): string(note)}})
+		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: one.note().Set(nil, string(note))})
 	}
 	return err
 }
@@ -83,7 +83,7 @@ func (c *Caller) ForgetCopy(ctx context.Context, st *cluster.Stream, place strin
 	gone := make(cluster.Notes)
 	for _, one := range registeredCopies(st) {
 		if one.Place == place {
-			gone[one.noteName()] = ""
+			one.note().Set(gone, "")
 		}
 	}
 	if len(gone) > 0 {

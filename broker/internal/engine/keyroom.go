@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -27,7 +27,7 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 		each := latest.KeyBytes(int(st.KeepLatest)) * int64(len(st.Partitions)) // all partitions may grow at once
 		room := (limit - budget.Used() + each - 1) / each
 		var rec wire.Record
-		if it := b.Iterate(raw); st.Notes[streamrules.Note] == "" || !it.Next(&rec) || rec.HasKey() {
+		if it := b.Iterate(raw); streamnotes.NATS.In(st.Notes) == "" || !it.Next(&rec) || rec.HasKey() {
 			return room
 		}
 		each = replica.IndexedKeyBytes + int64(len(rec.Subject))

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"strconv"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -16,7 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -204,10 +203,10 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 func notesAfterCopy(st *cluster.Stream, given cluster.Notes) cluster.Notes {
 	notes, room := make(cluster.Notes), cluster.MaxNotes-len(st.Notes)-len(given)
 	if len(st.Partitions) == 1 && room > 0 {
-		notes[streamrules.GapsNote] = "copied"
+		streamnotes.Gaps.Set(notes)
 	}
 	if st.Mirror != nil && room > len(notes) {
-		notes[streamrules.PromotedNote] = strconv.FormatInt(time.Now().UnixMilli()-1, 10)
+		streamnotes.Promoted.Set(notes, time.Now().UnixMilli()-1)
 	}
 	maps.Copy(notes, given)
 	return notes

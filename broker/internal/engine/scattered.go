@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 // ErrNotScattered is the error of Publish for valid batches of a Kafka client, if their bucket lacks
-// replica.ScatteredNote. Nothing is stored. The caller calls Scatter, and publishes them again.
+// streamnotes.Scattered. Nothing is stored. The caller calls Scatter, and publishes them again.
 var ErrNotScattered = errors.New("the bucket is not prepared for the keys of Kafka clients")
 
-// Scatter gives replica.ScatteredNote to the producer's stream. It waits for the catalog.
+// Scatter gives streamnotes.Scattered to the producer's stream. It waits for the catalog.
 func (p *Producer) Scatter(ctx context.Context) error {
 	err := p.engine.scatter(ctx, p.part.Stream())
 	p.scattered = err == nil
@@ -21,7 +22,7 @@ func (p *Producer) Scatter(ctx context.Context) error {
 }
 
 func (en *Engine) scatter(ctx context.Context, st *cluster.Stream) error {
-	_, err := en.Note(ctx, st.Name, cluster.Notes{replica.ScatteredNote: "yes"})
+	_, err := en.Note(ctx, st.Name, streamnotes.Scattered.Set(nil))
 	return err
 }
 
@@ -34,7 +35,7 @@ type straySearch struct {
 	done bool
 }
 
-// FindStrayKeys gives replica.ScatteredNote to the buckets in which nodes before cluster.FormatKafka have stored keys
+// FindStrayKeys gives streamnotes.Scattered to the buckets in which nodes before cluster.FormatKafka have stored keys
 // for Kafka clients. It reads each partition that this node leads once, and runs until the node stops.
 func (en *Engine) FindStrayKeys() {
 	en.LowerPriority()

@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -61,7 +61,7 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 	if spec.IDWindow != 0 {
 		details += fmt.Sprintf(", id window %s", spec.IDWindow)
 	}
-	for _, setting := range kafkatopic.DescribeChanges(spec.Notes) {
+	for _, setting := range streamnotes.DescribeKafka(spec.Notes) {
 		details += ", " + setting
 	}
 	return c.create(ctx, spec, details, check, options)
@@ -153,7 +153,7 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	if u.Seal {
 		all = append(all, "sealed")
 	}
-	return strings.Join(append(all, kafkatopic.DescribeChanges(u.Notes)...), ", ")
+	return strings.Join(append(all, streamnotes.DescribeKafka(u.Notes)...), ", ")
 }
 
 // Note stores what a door has to remember with a stream, such as the settings of its consumers. The door has authorized that.
@@ -208,7 +208,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 
 // mayCopyConfigs refuses a restore or a mirror with Kafka topic configs that the cluster cannot enforce yet.
 func (en *Engine) mayCopyConfigs(spec *cluster.StreamSpec) error {
-	names := kafkatopic.FromNotes(spec.Notes).Enforced()
+	names := streamnotes.Kafka(spec.Notes).Enforced()
 	if len(names) == 0 || !spec.Restoring && spec.Mirror == nil {
 		return nil
 	}

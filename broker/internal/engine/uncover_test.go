@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,7 +23,7 @@ import (
 func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
 	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
-		Notes: cluster.Notes{replica.ScatteredNote: "yes"}})
+		Notes: streamnotes.Scattered.Set(nil)})
 	var values []nodetest.Message
 	for i := range 600 {
 		values = append(values, nodetest.Message{Subject: "users", Key: fmt.Sprint(i), Value: "v"})
@@ -54,7 +55,7 @@ func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 func TestPurgeIsNotLeftToAnOlderLeader(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
 	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
-		Notes: cluster.Notes{replica.ScatteredNote: "yes"}})
+		Notes: streamnotes.Scattered.Set(nil)})
 	time.Sleep(5 * time.Second)
 	old := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })
 	peer.Handle(nodes[old].Peers, peer.AskErase, func(_ context.Context, r struct{ Begin api.Erase }) (map[string]any, error) {

@@ -65,10 +65,6 @@ type Use struct {
 // ErrMoved means that somebody has moved or removed a consumer of a door.
 var ErrMoved = errors.New("nats: the consumer was moved")
 
-// NotePrefix begins the names of the notes of a stream that have the settings of a door's consumers. The door writes them only while some node does
-// not read cluster.FormatConsumerNotes.
-const NotePrefix = "nats.consumer."
-
 // CannotPause returns the error for an attempt to pause a Kafka group.
 func CannotPause(group string) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("%q is a Kafka group, and the node cannot pause it, "+

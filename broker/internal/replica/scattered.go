@@ -7,20 +7,16 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ScatteredNote names the note of a KV bucket whose keys may be in other partitions than wire.PartitionOf says, because
-// Kafka clients choose partitions in their own ways. Readers of a key then ask all partitions, and the record that was
-// stored last counts. The note is never removed.
-const ScatteredNote = "keys.scattered"
+// Scattered reports whether a stream has streamnotes.Scattered.
+func Scattered(st *cluster.Stream) bool { return streamnotes.Scattered.In(st.Notes) }
 
-// Scattered reports whether a stream has ScatteredNote.
-func Scattered(st *cluster.Stream) bool { return st.Notes[ScatteredNote] != "" }
-
-// MayScatter reports whether a stream is a KV bucket with several partitions that lacks ScatteredNote.
+// MayScatter reports whether a stream is a KV bucket with several partitions that lacks streamnotes.Scattered.
 func MayScatter(st *cluster.Stream) bool {
 	return st.KeepLatest > 0 && len(st.Partitions) > 1 && !Scattered(st) && st.MayHave(st.Name)
 }
@@ -30,7 +26,7 @@ func Stray(st *cluster.Stream, partition uint32, r *wire.Record) bool {
 	return len(r.Key) > 0 && wire.PartitionOf("", r.Key, uint32(len(st.Partitions))) != partition
 }
 
-// Scattered reports whether the stream has ScatteredNote.
+// Scattered reports whether the stream has streamnotes.Scattered.
 func (p *Partition) Scattered() bool { return Scattered(p.Stream()) }
 
 // hidesExpiredAt is latest.Config.Now. If keys are scattered, an expired value has to hide older ones in other

@@ -8,14 +8,14 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 )
 
 func TestValuesElsewhereNeedsAllLeaders(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
 	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 3, Replicas: 1, KeepLatest: 1,
-		Notes: cluster.Notes{replica.ScatteredNote: "yes"}})
+		Notes: streamnotes.Scattered.Set(nil)})
 	first := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[0].Nodes[0] })]
 	second := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })]
 	nodetest.Publish(t, nodetest.LeaderOf(t, []*node.Node{first}, st), st, nodetest.Message{Subject: "users", Key: "a", Value: "1"})

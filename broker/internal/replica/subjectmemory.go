@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
@@ -13,7 +13,7 @@ func (rs *Replicas) subjectCounter(p *Partition) func(count, length int64) {
 	var counted int64
 	return func(count, length int64) {
 		var bytes int64
-		if p.Stream().Notes[streamrules.Note] != "" {
+		if streamnotes.NATS.In(p.Stream().Notes) != "" {
 			bytes = count*IndexedKeyBytes + length
 		}
 		rs.Memory.BucketSubjects.Add(bytes - counted)

@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/timeindex"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -55,7 +55,7 @@ func (p *Partition) IndexTimestamps() (err error) {
 	rs, t := p.replicas, &p.Times
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if written := p.Written.Load(); written >= t.due && !kafkatopic.UsesLogAppendTime(p.Stream().Notes) {
+	if written := p.Written.Load(); written >= t.due && !streamnotes.UsesLogAppendTime(p.Stream().Notes) {
 		ctx, cancel := context.WithTimeout(rs.Ctx, indexInterval)
 		defer cancel()
 		high := p.High()

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkatopic"
 )
@@ -8,7 +9,7 @@ import (
 // EnforceTopicConfigs returns the Kafka topic configs that hold for a stream, and keeps out nodes that would not enforce
 // them. While the cluster allows such nodes, it returns nil: the defaults hold, and `tidewire why` has a note.
 func (rs *Replicas) EnforceTopicConfigs(st *cluster.Stream) kafkatopic.Settings {
-	asked := kafkatopic.FromNotes(st.Notes)
+	asked := streamnotes.Kafka(st.Notes)
 	if len(asked.Enforced()) > 0 && rs.UseFormat(cluster.FormatKafka) != nil {
 		return nil
 	}

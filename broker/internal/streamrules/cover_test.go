@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -128,7 +129,7 @@ var usualSettings = map[string]settings{
 // open returns a Stream whose log has 1,000 records.
 func (c settings) open(t *testing.T) (*Stream, *memoryLog) {
 	l := &memoryLog{before: func(uint64) error { return nil }, stream: &cluster.Stream{Partitions: make([]cluster.Partition, 1),
-		Retention: c.limits, KeepLatest: c.per, Notes: cluster.Notes{Note: "{" + c.note + "}"}}}
+		Retention: c.limits, KeepLatest: c.per, Notes: cluster.Notes{string(streamnotes.NATS): "{" + c.note + "}"}}}
 	l.grow(rand.New(rand.NewPCG(1, 1)), 1000)
 	all := &Streams{Memory: &memory.New(1 << 30).Index}
 	t.Cleanup(func() {

@@ -4,18 +4,10 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// Note is the name of the note of a stream with the settings that a NATS client has given, in the JSON of JetStream.
-const Note = "nats"
-
-// GapsNote is the name of the note of a stream that was a mirror or was restored, and so can have the gaps of its source.
-const GapsNote = "gaps"
-
-// LineageNote is the name of the note with Stream.restore_lineage of the admin API. It stays after the restore.
-const LineageNote = "restore.lineage"
 
 // The policies that remove a record when consumers have finished it.
 const (
@@ -40,8 +32,8 @@ type Rules struct {
 // RulesOf returns the rules of a stream.
 func RulesOf(st *cluster.Stream) *Rules {
 	r := &Rules{stream: st, limits: st.Retention}
-	if r.set = st.Notes[Note] != ""; r.set {
-		_ = json.Unmarshal([]byte(st.Notes[Note]), r) // the door has checked it
+	if r.set = streamnotes.NATS.In(st.Notes) != ""; r.set {
+		_ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), r) // the door has checked it
 	} else {
 		r.limits.MaxBytes = 0 // it counts bytes on disk
 	}
@@ -99,9 +91,9 @@ func Raises(st *cluster.Stream, u *cluster.StreamUpdate) bool {
 		(above(to.MaxRecords, was.MaxRecords) || above(to.MaxBytes, was.MaxBytes) || above(uint64(to.MaxAge), uint64(was.MaxAge))) {
 		return true
 	}
-	if note := u.Notes[Note]; note != "" {
+	if note := streamnotes.NATS.In(u.Notes); note != "" {
 		var was, next Rules
-		_, _ = json.Unmarshal([]byte(st.Notes[Note]), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
+		_, _ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
 		if was != next {
 			return true
 		}

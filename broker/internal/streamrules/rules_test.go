@@ -4,12 +4,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestRaises(t *testing.T) {
-	st := &cluster.Stream{Retention: wire.Retention{MaxRecords: 5}, KeepLatest: 2, Notes: cluster.Notes{Note: `{"retention":"interest"}`}}
+	st := &cluster.Stream{Retention: wire.Retention{MaxRecords: 5}, KeepLatest: 2, Notes: streamnotes.NATS.Set(nil, `{"retention":"interest"}`)}
 	for what, c := range map[string]struct {
 		update cluster.StreamUpdate
 		want   bool
@@ -17,8 +18,8 @@ func TestRaises(t *testing.T) {
 		"a lower limit":        {cluster.StreamUpdate{Retention: &wire.Retention{MaxRecords: 4, MaxAge: time.Hour}}, false},
 		"no limit":             {cluster.StreamUpdate{Retention: &wire.Retention{}}, true},
 		"more of each subject": {cluster.StreamUpdate{KeepLatest: new(uint32(3))}, true},
-		"a description":        {cluster.StreamUpdate{Notes: cluster.Notes{Note: `{"retention":"interest","description":"x"}`}}, false},
-		"another policy":       {cluster.StreamUpdate{Notes: cluster.Notes{Note: `{"retention":"limits"}`}}, true},
+		"a description":        {cluster.StreamUpdate{Notes: streamnotes.NATS.Set(nil, `{"retention":"interest","description":"x"}`)}, false},
+		"another policy":       {cluster.StreamUpdate{Notes: streamnotes.NATS.Set(nil, `{"retention":"limits"}`)}, true},
 		"a seal":               {cluster.StreamUpdate{Seal: true}, true},
 	} {
 		if got := Raises(st, &c.update); got != c.want {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -128,6 +129,6 @@ func (l Log) Missed(start, end uint64) uint64 { return l.p.Missed(start, end) }
 
 func (l Log) HasGaps() bool {
 	st := l.p.Stream()
-	copied := st.Restoring || st.Notes[streamrules.GapsNote] != "" || st.Notes[streamrules.LineageNote] != ""
+	copied := st.Restoring || streamnotes.Gaps.In(st.Notes) || streamnotes.Lineage.In(st.Notes) != ""
 	return copied || l.p.Erasures.Removals() != 0 || l.p.Hides()
 }

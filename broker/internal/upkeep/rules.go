@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -136,9 +137,9 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
 func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
-	note := u.Notes[streamrules.Note]
+	note := streamnotes.NATS.In(u.Notes)
 	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal &&
-		(note == "" || note == st.Notes[streamrules.Note]) {
+		(note == "" || note == streamnotes.NATS.In(st.Notes)) {
 		return nil
 	}
 	rules := streamrules.RulesOf(st)

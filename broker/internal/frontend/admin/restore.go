@@ -7,9 +7,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// originNote names the note that overrides the origin with which a mirror was created.
-const originNote = "mirror.origin"
-
 // RestoreRecords implements adminv1.StreamServiceServer.
 func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
 	switch {

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,9 +15,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -43,14 +42,10 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects = st.Sealed, st.Former
 	if m := st.Mirror; m != nil {
-		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(st.Notes[originNote], m.Origin), Settings: m.Settings}
+		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings}
 	}
-	p.KeepsWhenFull, p.NatsSettings = streamrules.RulesOf(st).KeepsWhenFull(), jsapi.SavedSettings(st)
-	p.KafkaCompactDelete = st.KeepLatest > 0 && st.Notes[cluster.KafkaPolicyNote] != ""
-	p.KafkaSettings = kafkatopic.FromNotes(st.Notes).List()
-	if st.Restoring {
-		p.RestoreLineage = st.Notes[streamrules.LineageNote]
-	}
+	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
+	streamnotes.Export(st, p)
 	if rules := streamrules.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
 	}
@@ -199,19 +194,9 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		if spec.Notes, err = jsapi.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
-		topic, err := kafkatopic.Parse(in.KafkaSettings)
-		if err != nil {
+		if spec.Notes, err = streamnotes.Import(in, spec.Notes); err != nil {
 			return nil, badField("stream.kafka_settings", "%v", err)
 		}
-		notes := topic.NoteChanges(nil)
-		if in.KafkaCompactDelete {
-			notes[cluster.KafkaPolicyNote] = "compact,delete"
-		}
-		if in.RestoreLineage != "" {
-			notes[streamrules.LineageNote] = in.RestoreLineage
-		}
-		maps.Copy(notes, spec.Notes)
-		spec.Notes = notes
 	}
 	if r.JetstreamConfig != "" {
 		if in.Mirror == nil {
@@ -350,7 +335,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			if in.Mirror.GetOrigin() == "" {
 				return nil, badField("stream.mirror.origin", "is empty")
 			}
-			update.Notes = cluster.Notes{originNote: in.Mirror.Origin}
+			update.Notes = streamnotes.Origin.Set(nil, in.Mirror.Origin)
 		case "sealed":
 			if !in.Sealed {
 				return nil, badField("stream.sealed", "is false: a seal cannot be undone")

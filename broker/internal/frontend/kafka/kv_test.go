@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
@@ -158,7 +159,7 @@ func TestKeyOfBothProtocols(t *testing.T) {
 func TestKeyFromBeforeTheUpgrade(t *testing.T) {
 	b := newBucket(t, false)
 	b.produce(1, keyed("k", "old"))
-	_, err := b.n.Engine.Note(t.Context(), "users", cluster.Notes{replica.ScatteredNote: ""})
+	_, err := b.n.Engine.Note(t.Context(), "users", cluster.Notes{"keys.scattered": ""})
 	b.must(err)
 	nodetest.StopNode(t, b.n)
 	b.n = nodetest.StartNode(t, b.n.Disk.Data.Dir, withDoor)
@@ -263,7 +264,7 @@ func TestRefusedProduceDoesNotScatter(t *testing.T) {
 		{Key: []byte("k"), Value: []byte("v"), Headers: []kmsg.Header{{Key: kafkarecord.SubjectHeader, Value: []byte("other")}}},
 	} {
 		told := askRaw[*kmsg.ProduceResponse](dialRaw(t, b.n), produceRequest("users", sealed(batchOf(r)))).Topics[0].Partitions[0]
-		if notes := b.n.Catalog.State().Stream("users").Notes; told.ErrorCode == 0 || notes[replica.ScatteredNote] != "" {
+		if notes := b.n.Catalog.State().Stream("users").Notes; told.ErrorCode == 0 || streamnotes.Scattered.In(notes) {
 			t.Fatalf("%q: error code %d, notes %v", r.Value, told.ErrorCode, notes)
 		}
 	}

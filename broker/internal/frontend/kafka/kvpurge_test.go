@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
@@ -30,7 +31,7 @@ func onOtherSubject(r kmsg.Record) kmsg.Record {
 
 func TestPurgeUncoversNoOlderValue(t *testing.T) {
 	b, native := newBucket(t, false), beside("k", 0)
-	_, err := b.n.Engine.Note(t.Context(), "users", cluster.Notes{cluster.KafkaPolicyNote: "compact,delete"})
+	_, err := b.n.Engine.Note(t.Context(), "users", streamnotes.KafkaPolicy.Set(nil, "compact,delete"))
 	b.must(err)
 	_, err = nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
 	b.must(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -32,9 +33,9 @@ type settings struct {
 
 // settingsIn returns the settings that a stream has.
 func settingsIn(st *cluster.Stream) settings {
-	compacts, implied := st.KeepLatest > 0, st.Notes[cluster.KafkaPolicyNote] == ""
+	compacts, implied := st.KeepLatest > 0, streamnotes.KafkaPolicy.In(st.Notes) == ""
 	deletes := st.Retention != wire.Retention{} || !implied
-	s := settings{compacts: compacts, keeps: compacts && !deletes, implied: implied, others: kafkatopic.FromNotes(st.Notes)}
+	s := settings{compacts: compacts, keeps: compacts && !deletes, implied: implied, others: streamnotes.Kafka(st.Notes)}
 	for _, name := range []string{kafkatopic.RetentionTime, kafkatopic.RetentionBytes} {
 		if value, has := s.others[name]; has {
 			_ = s.set(name, &value) // an invalid value is no limit
@@ -134,19 +135,19 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 	}
 	for _, name := range stored.Enforced() {
 		// Older nodes accept delete.retention.ms, so a request with it must not fail during an upgrade.
-		if name == kafkatopic.DeleteRetention || stored[name] == kafkatopic.FromNotes(has)[name] {
+		if name == kafkatopic.DeleteRetention || stored[name] == streamnotes.Kafka(has)[name] {
 			continue
 		}
 		if err := state.AllRead(cluster.FormatKafka); err != nil {
 			return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", name, err)
 		}
 	}
-	changes, policy := stored.NoteChanges(has), ""
+	changes, policy := streamnotes.KafkaChanges(stored, has), ""
 	if !s.keeps && (!s.implied || s.compacts && s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
 		policy = s.policy()
 	}
-	if has[cluster.KafkaPolicyNote] != policy {
-		changes[cluster.KafkaPolicyNote] = policy
+	if streamnotes.KafkaPolicy.In(has) != policy {
+		streamnotes.KafkaPolicy.Set(changes, policy)
 	}
 	if len(changes) == 0 {
 		return nil, nil
@@ -155,4 +156,4 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 }
 
 // usesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a stream's records.
-func usesLogAppendTime(st *cluster.Stream) bool { return kafkatopic.UsesLogAppendTime(st.Notes) }
+func usesLogAppendTime(st *cluster.Stream) bool { return streamnotes.UsesLogAppendTime(st.Notes) }

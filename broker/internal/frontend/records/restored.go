@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -48,7 +48,7 @@ func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
 	if st == nil || p.StreamCreateTime == nil || created == st.Created {
 		return p.ValidTime
 	}
-	diverged := max(st.Created, streamrules.Promoted(st)) // a stream that was created later is not the original
+	diverged := max(st.Created, streamnotes.Promoted.In(st.Notes)) // a stream that was created later is not the original
 	if diverged < created || diverged >= p.ValidTime.AsTime().UnixMilli() {
 		return p.ValidTime
 	}

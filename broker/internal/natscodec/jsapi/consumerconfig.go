@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -308,10 +308,8 @@ func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
 
 // KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has the settings of all others.
 func KeptConsumers(st *cluster.Stream) (names []string) {
-	for name := range st.Notes {
-		if name, ok := strings.CutPrefix(name, external.NotePrefix); ok {
-			names = append(names, name)
-		}
+	for name := range streamnotes.NATSConsumers.All(st.Notes) {
+		names = append(names, name)
 	}
 	slices.Sort(names)
 	return names

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/saved"
@@ -19,14 +20,15 @@ func RestoredNotes(settings string) (cluster.Notes, error) {
 	if settings == "" {
 		return nil, nil
 	}
-	c := new(StreamConfig)
+	c := new(notedConfig)
 	if err := json.Unmarshal([]byte(settings), c); err != nil {
 		return nil, err
 	}
 	if err := c.Complete(); err != nil {
 		return nil, err
 	}
-	return c.NotesAfter(settings)
+	c.StorageGiven = c.StorageGiven || c.Storage != "file"
+	return c.notes()
 }
 
 // CheckRestored validates the settings of a consumer from a backup. The limits of the stream do not apply, because they
@@ -67,7 +69,7 @@ func DecodeKept(note string) *Kept {
 }
 
 // SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
-func SavedSettings(st *cluster.Stream) string { return st.Notes[ConfigNote] }
+func SavedSettings(st *cluster.Stream) string { return streamnotes.NATS.In(st.Notes) }
 
 // Adopt gives a new stream the settings of a stream of JetStream, whose configuration is in JSON. It refuses what STREAM.CREATE refuses.
 func Adopt(spec *cluster.StreamSpec, config string) error {

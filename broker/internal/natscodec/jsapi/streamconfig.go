@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -199,41 +199,36 @@ func (c *StreamConfig) Complete() error {
 	return nil
 }
 
-// ConfigNote is the name of the note with the settings that only NATS clients need.
-const ConfigNote = streamrules.Note
-
 func Positive(n int64) uint64 { return uint64(max(n, 0)) }
 
 func (c *StreamConfig) NativeRetention() wire.Retention {
 	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
 }
 
-// storageGiven ends a note that has the storage for which the client has asked. Other notes say "file" for both kinds.
-const storageGiven = `,"storage_given":true}`
+// notedConfig is the JSON of streamnotes.NATS.
+type notedConfig struct {
+	StreamConfig
+	// StorageGiven says that Storage is what the client has asked for. Notes without it say "file" for both kinds.
+	StorageGiven bool `json:"storage_given,omitempty"`
+}
 
-// NotesAfter does what Notes does, for settings that were read from JSON. It does not claim to know a storage that the JSON may not have.
-func (c *StreamConfig) NotesAfter(read string) (cluster.Notes, error) {
-	notes, err := c.Notes()
-	if c.Storage == "file" && !strings.HasSuffix(read, storageGiven) {
-		notes[ConfigNote] = strings.TrimSuffix(notes[ConfigNote], storageGiven) + "}"
-	}
-	return notes, err
+func (n *notedConfig) notes() (cluster.Notes, error) {
+	b, err := json.Marshal(n)
+	return streamnotes.NATS.Set(nil, string(b)), err
 }
 
 // Notes returns the notes of a stream with these settings.
-func (c *StreamConfig) Notes() (cluster.Notes, error) {
-	b, err := json.Marshal(c)
-	return cluster.Notes{ConfigNote: strings.TrimSuffix(string(b), "}") + storageGiven}, err
-}
+func (c *StreamConfig) Notes() (cluster.Notes, error) { return (&notedConfig{*c, true}).notes() }
 
 // ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
 // present values.
 func ConfigOf(st *cluster.Stream) *StreamConfig {
-	c := new(StreamConfig)
-	if note := st.Notes[ConfigNote]; note != "" {
-		_ = json.Unmarshal([]byte(note), c) // made by notes
+	noted := new(notedConfig)
+	if note := SavedSettings(st); note != "" {
+		_ = json.Unmarshal([]byte(note), noted) // made by notes
 	}
-	c.anyStorage = !strings.HasSuffix(st.Notes[ConfigNote], storageGiven)
+	c := &noted.StreamConfig
+	c.anyStorage = !noted.StorageGiven
 	limit := func(n uint64) int64 {
 		if n == 0 {
 			return -1

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/importnames"
@@ -65,18 +66,16 @@ func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
 		return nil
 	}
 	_, note, _ := strings.Cut(state.Note, " ")
-	return jsapi.DecodeKept(cmp.Or(note, cs.Log.Stream().Notes[external.NotePrefix+name]))
+	return jsapi.DecodeKept(cmp.Or(note, streamnotes.NATSConsumers.Of(name).In(cs.Log.Stream().Notes)))
 }
 
 // all returns the JSON of each consumer.
 func (cs Consumers) all() map[string]string {
 	all := make(map[string]string)
 	notes := cs.Engine.Notes()
-	for name, note := range cs.Log.Stream().Notes {
-		if name, ok := strings.CutPrefix(name, external.NotePrefix); ok {
-			if _, exists := notes[cs.Name(name)]; exists { // an operator may have removed it
-				all[name] = note
-			}
+	for name, note := range streamnotes.NATSConsumers.All(cs.Log.Stream().Notes) {
+		if _, exists := notes[cs.Name(name)]; exists { // an operator may have removed it
+			all[name] = note
 		}
 	}
 	for _, note := range notes {
@@ -148,7 +147,7 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 		if id, err = cs.Log.KeepConsumer(cs.Name(name), from, config); err != nil {
 			return 0, err
 		}
-		return id, cs.Change(cluster.Notes{external.NotePrefix + name: string(note)})
+		return id, cs.Change(streamnotes.NATSConsumers.Of(name).Set(nil, string(note)))
 	}
 	if id, err = cs.Engine.Keep(cs.Name(name), id, from, &config, name+" "+string(note)); err == nil {
 		_ = cs.dropNote(name) // if it stays, the partition's note hides it
@@ -157,10 +156,10 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 }
 
 func (cs Consumers) dropNote(name string) error {
-	if cs.Log.Stream().Notes[external.NotePrefix+name] == "" {
+	if streamnotes.NATSConsumers.Of(name).In(cs.Log.Stream().Notes) == "" {
 		return nil
 	}
-	return cs.Change(cluster.Notes{external.NotePrefix + name: ""})
+	return cs.Change(streamnotes.NATSConsumers.Of(name).Set(nil, ""))
 }
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.

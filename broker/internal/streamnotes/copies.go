@@ -1,0 +1,33 @@
+package streamnotes
+
+import (
+	"maps"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkatopic"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Export puts the notes that backups and mirrors keep into the description of a stream.
+func Export(st *cluster.Stream, to *adminv1.Stream) {
+	to.NatsSettings, to.KafkaSettings = NATS.In(st.Notes), Kafka(st.Notes).List()
+	to.KafkaCompactDelete = st.KeepLatest > 0 && KafkaPolicy.In(st.Notes) != ""
+	if st.Restoring { // an interrupted restore checks that it continues with the same backup
+		to.RestoreLineage = Lineage.In(st.Notes)
+	}
+}
+
+// Import returns the notes of a restored stream or a mirror. nats is what jsapi has made of from.NatsSettings. The error
+// is about from.KafkaSettings.
+func Import(from *adminv1.Stream, nats cluster.Notes) (cluster.Notes, error) {
+	topic, err := kafkatopic.Parse(from.KafkaSettings)
+	notes := KafkaChanges(topic, nil)
+	if from.KafkaCompactDelete {
+		KafkaPolicy.Set(notes, "compact,delete")
+	}
+	if from.RestoreLineage != "" {
+		Lineage.Set(notes, from.RestoreLineage)
+	}
+	maps.Copy(notes, nats)
+	return notes, err
+}
