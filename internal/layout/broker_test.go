@@ -99,7 +99,7 @@ func parse(t *testing.T, path string) ([]byte, *ast.File) {
 
 // The limits keep each part small enough to be read as a whole.
 const (
-	mostLines  = 6000 // of a package, without its tests; a front end is as large as its protocol
+	mostLines  = 6000 // of a package, without its tests
 	mostFields = 40   // of a struct
 )
 
@@ -118,7 +118,7 @@ func TestSizesInBroker(t *testing.T) {
 				}
 			}
 		}
-		if lines > mostLines && !within(p.ImportPath, brokerParts+"frontend") {
+		if lines > mostLines {
 			t.Errorf("%s has %d lines, more than %d: split it", p.ImportPath, lines, mostLines)
 		}
 	}

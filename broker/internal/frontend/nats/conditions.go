@@ -7,46 +7,13 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 )
-
-// lastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
-// or if the last one is a deletion. With needed, it is an error if a later one may be lost. Without it, only the end is valid.
-func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
-	if !needed {
-		err = s.held.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
-		return 0, end, err
-	}
-	var lost subjectindex.Loss
-	err = s.held.LookLast([]string{subject}, func(x *subjectindex.Index) {
-		end = x.Next
-		if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
-			last = sequence(offset)
-		}
-		lost = x.LostIn(last, end)
-	})
-	if err == nil {
-		err = jsapi.AmongLost(lost)
-	}
-	if err == nil && last > 0 && s.held.Deleting.Load() {
-		_, err = s.log.At(last-1, func(r *Record) {
-			if protocol.Deletes(r.Record) {
-				last = 0
-			}
-		})
-		if errors.Is(err, ErrLost) { // the key can still get a new value
-			err = nil
-		}
-	}
-	return last, end, err
-}
 
 // publishIfNewest publishes under the condition that the last message of the subject has a sequence; 0: there is none. The stream keeps the newest
 // messages of each subject, so the partition compares, with the messages in flight. But it also counts messages that have expired or were removed.
 func (p *publication) publishIfNewest(s *stream, want uint64) {
-	has, end, err := s.lastOf(p.Subject, true)
+	has, end, err := s.messages().LastOf(p.Subject, true)
 	if err == nil && has < want && want <= end {
 		err = jsapi.WrongLast(has)
 	}
@@ -115,7 +82,7 @@ func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
 
 // check returns the end of the log, and an *apiError if an expectation does not hold there.
 func (p *publication) check(s *stream, e jsapi.Expectations) (end uint64, err error) {
-	last, end, err := s.lastOf(e.Subject, e.SubjectLast != nil)
+	last, end, err := s.messages().LastOf(e.Subject, e.SubjectLast != nil)
 	switch {
 	case err != nil:
 		return 0, err

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/inbox"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -38,12 +39,12 @@ type consumer struct {
 	ledger     *ledger.Ledger
 	pace       ledger.Pace
 	reader     Reader
-	ahead      []*record         // was read and not delivered yet; ascending
-	through    uint64            // where the reader is: it has passed all records below this offset, and no others
-	erasures   uint64            // Log.Erasures when ahead was read
-	lost       subjectindex.Loss // the last records that the reader found lost
-	retry      time.Time         // it delivers nothing before; zero: it does not wait
-	covering   bool              // it delivers nothing until another goroutine has indexed its backlog
+	ahead      []*messages.Message // was read and not delivered yet; ascending
+	through    uint64              // where the reader is: it has passed all records below this offset, and no others
+	erasures   uint64              // Log.Erasures when ahead was read
+	lost       subjectindex.Loss   // the last records that the reader found lost
+	retry      time.Time           // it delivers nothing before; zero: it does not wait
+	covering   bool                // it delivers nothing until another goroutine has indexed its backlog
 	waiting    []*pull
 	push       push
 	used       time.Time // when somebody last used it
@@ -272,7 +273,7 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 
 // next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if too many are not
 // acknowledged, or if the consumer has to wait.
-func (k *consumer) next(now time.Time) (r *record, m message) {
+func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 	for k.retry.IsZero() && !k.covering && len(k.advisories) < mostAdvisories {
 		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
 		if !ok {
@@ -293,7 +294,7 @@ func (k *consumer) next(now time.Time) (r *record, m message) {
 			k.cover(o.Offset) // a backlog that was counted by its offsets may have more gaps
 		default:
 			m = k.offer(r, o)
-			at := k.pace.Earliest(k.config, r.offset, k.storedAt(r), m.size())
+			at := k.pace.Earliest(k.config, r.Offset, k.storedAt(r), m.size())
 			if !at.After(now) {
 				return r, m
 			}
@@ -305,26 +306,26 @@ func (k *consumer) next(now time.Time) (r *record, m message) {
 }
 
 // giveBack undoes next.
-func (k *consumer) giveBack(r *record) {
-	if k.ledger.GiveBack(r.offset) {
+func (k *consumer) giveBack(r *messages.Message) {
+	if k.ledger.GiveBack(r.Offset) {
 		k.ahead = slices.Insert(k.ahead, 0, r)
 	}
 }
 
 // single reads one record. It returns nil if the record is gone.
-func (k *consumer) single(offset uint64) (r *record, err error) {
+func (k *consumer) single(offset uint64) (r *messages.Message, err error) {
 	k.stream.mu.Lock()
 	visible := !k.stream.index.Gone(offset)
 	k.stream.mu.Unlock()
 	if visible {
-		_, err = k.stream.log.At(offset, func(found *Record) { r = copyOf(found) })
+		_, err = k.stream.log.At(offset, func(found *Record) { r = messages.CopyOf(found) })
 	}
 	return r, err
 }
 
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
 // gone.
-func (k *consumer) read(offset uint64) (*record, error) {
+func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
 		k.erasures, k.ahead = now, nil
 	}
@@ -332,31 +333,31 @@ func (k *consumer) read(offset uint64) (*record, error) {
 		return nil, ErrLost
 	}
 	passed := 0
-	for passed < len(k.ahead) && k.ahead[passed].offset < offset {
+	for passed < len(k.ahead) && k.ahead[passed].Offset < offset {
 		passed++
 	}
-	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].offset > offset {
+	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].Offset > offset {
 		if err := k.fill(offset); err != nil {
 			return nil, err
 		}
 	}
-	if len(k.ahead) == 0 || k.ahead[0].offset != offset {
+	if len(k.ahead) == 0 || k.ahead[0].Offset != offset {
 		return nil, nil
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
-	if r.ttl > 0 && k.storedAt(r).UnixMilli()+r.ttl <= k.stream.log.ExpiryTime() { // the log says what is left of it
+	if r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.ExpiryTime() { // the log says what is left of it
 		return k.single(offset)
 	}
 	return r, nil
 }
 
 // storedAt returns when the age of a record begins.
-func (k *consumer) storedAt(r *record) time.Time {
-	if r.ttl == 0 && k.config.Replay != "original" { // nothing depends on it, so the clock is not read
-		return r.time
+func (k *consumer) storedAt(r *messages.Message) time.Time {
+	if r.TTL == 0 && k.config.Replay != "original" { // nothing depends on it, so the clock is not read
+		return r.Time
 	}
-	return time.UnixMilli(k.stream.held.StoredAt(r.offset, r.time.UnixMilli()))
+	return time.UnixMilli(k.stream.held.StoredAt(r.Offset, r.Time.UnixMilli()))
 }
 
 // farAhead is how many records the reader passes rather than looking for a place in the log.
@@ -375,7 +376,7 @@ func (k *consumer) fill(offset uint64) error {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {
 			if r.Offset >= offset && k.ledger.Matches(string(r.Subject)) {
-				k.ahead = append(k.ahead, copyOf(r))
+				k.ahead = append(k.ahead, messages.CopyOf(r))
 				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
 		})
@@ -398,15 +399,15 @@ func (k *consumer) fill(offset uint64) error {
 }
 
 // offer returns the message with which a record would be delivered now.
-func (k *consumer) offer(r *record, o ledger.Offer) message {
-	m := message{shown: r.subject, head: r.head, data: r.data}
+func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
+	m := message{shown: r.Subject, head: r.Head, data: r.Data}
 	if k.config.HeadersOnly {
-		m.head, m.data = protocol.WithHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
+		m.head, m.data = protocol.WithHeader(r.Head, "Nats-Msg-Size", strconv.Itoa(len(r.Data))), nil
 	}
 	if lost, some := k.ledger.Missed(); some {
-		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", sequence(lost.Start), sequence(lost.End-1)))
+		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", messages.Sequence(lost.Start), messages.Sequence(lost.End-1)))
 	}
-	a := jsapi.Ack{Stream: k.stream.log.Stream().Name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.offset, Number: k.ledger.Delivered.Consumer + 1}
-	m.reply = a.Subject(r.time, o.Left)
+	a := jsapi.Ack{Stream: k.stream.log.Stream().Name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.Offset, Number: k.ledger.Delivered.Consumer + 1}
+	m.reply = a.Subject(r.Time, o.Left)
 	return m
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -150,26 +151,18 @@ func (s *stream) purged(filter string) {
 	}
 }
 
-// startOffset returns the offset of a consumer's start time, if it has one.
-func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
-	if c.StartTime == nil {
-		return 0, nil
-	}
-	return s.offsetAt(*c.StartTime)
-}
-
 // start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
 // the cluster first gets its settings. creator is nil if the consumer exists already.
 func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
 	k, timed := newConsumer(s, known), uint64(0)
 	var from uint64
 	if state == nil {
-		from, err = s.coverStart(k.config, position)
+		from, err = s.messages().CoverStart(k.config, position)
 	} else {
 		from = s.held.Needs(ledger.Needs(state), k.config.AllFilters())
 	}
 	if err == nil && state == nil {
-		timed, err = s.startOffset(k.config)
+		timed, err = s.messages().StartOffset(k.config)
 	}
 	if err == nil && creator != nil { // its other consumers keep room to deliver
 		k.ownAccounts(creator.identity.Name)
@@ -178,7 +171,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.lookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
+		err = s.messages().LookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
 				k.ledger.BeginLocked(x, timed, x.Kept())
 			} else {
@@ -460,7 +453,7 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 		return nil, err
 	}
 	c := k.shown.Load().Config
-	timed, err := k.stream.startOffset(c)
+	timed, err := k.stream.messages().StartOffset(c)
 	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
 		return nil, err
 	}
@@ -468,7 +461,7 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 		return nil, err
 	}
 	err = k.change(func() error {
-		r.Seq = cmp.Or(r.Seq, sequence(k.ledger.Floor()))
+		r.Seq = cmp.Or(r.Seq, messages.Sequence(k.ledger.Floor()))
 		return k.reset(r.Seq - 1)
 	})
 	if err := q.changed(k, fmt.Sprintf("move consumer %q to sequence %d", k.name, r.Seq), err); err != nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
@@ -17,13 +18,13 @@ type message struct {
 	charged        bool   // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
-	only    *conn  // nobody else does
-	without *conn  // this client does not
-	group   string // only a member of this group does
-	routed  bool   // it comes from another node: only clients of this node do, and without group only plain subscribers
-	passed  bool   // another node has sent it for a member of group who has left
-	from    *tail  // it is a new record of a stream: only subscriptions that are older do
-	offset  uint64 // of that record
+	only    *conn       // nobody else does
+	without *conn       // this client does not
+	group   string      // only a member of this group does
+	routed  bool        // it comes from another node: only clients of this node do, and without group only plain subscribers
+	passed  bool        // another node has sent it for a member of group who has left
+	from    *tails.Tail // it is a new record of a stream: only subscriptions that are older do
+	offset  uint64      // of that record
 
 	// deliver sets these.
 	taker *conn // has got it last
@@ -48,14 +49,17 @@ func (s *subscription) wants(m *message) bool {
 	case m.routed && s.conn.route != nil, (m.routed || m.group != "") && s.queue != m.group:
 		return false
 	}
-	if all := s.begins.Load(); m.from != nil && all != nil {
-		for _, b := range *all {
-			if b.tail == m.from {
-				return m.offset >= b.offset
-			}
-		}
+	return m.from == nil || s.tails.Wants(m.from, m.offset)
+}
+
+// passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
+func (r *router) passNew(from *tails.Tail, rec *Record) (ahead bool) {
+	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
+	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
+		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value
+		r.deliver(&m)
 	}
-	return true
+	return m.ahead
 }
 
 // recipients is room for the result of find.

@@ -4,7 +4,6 @@
 //	router    finds the subscriptions to a subject, and gives a message to them
 //	mesh      one route to each other node, over which the nodes exchange subscriptions and messages
 //	link      passes one client's requests about a stream to the node that leads it
-//	tails     give the new records of streams to plain subscribers
 //	stream    a stream that this node leads, and its consumers; package streamrules decides which records it has
 //
 // The formats are in natscodec/protocol and natscodec/jsapi. The packages below internal/ know nothing of the server:
@@ -14,6 +13,8 @@
 //	monitor     the page /jsz
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client
+//	messages    finds, counts and purges the messages of a stream
+//	tails       gives the new records of streams to plain subscribers
 //
 // Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no
 // goroutine of Raft ever waits for this package.

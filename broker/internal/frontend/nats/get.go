@@ -1,98 +1,20 @@
 package nats
 
 import (
-	"bytes"
-	"cmp"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
 )
 
-// record is a copy of a record, as NATS clients get it.
-type record struct {
-	subject []byte
-	head    []byte
-	data    []byte
-	offset  uint64
-	time    time.Time
-	ttl     int64 // ms; 0: it does not expire
-}
-
-func copyOf(r *Record) *record {
-	return &record{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, timeOf(r.Stored), r.TTL()}
-}
-
-// find returns the message that a request names, or nil.
-func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
-	if r.Last != "" { // another node may lead by now, and have a newer message
-		if err := s.log.Confirm(s.server.ctx); err != nil {
-			return nil, err
-		}
-	}
-	for {
-		offset, exists, err := s.locate(r)
-		if err != nil || !exists {
-			return nil, err
-		}
-		exists, err = s.log.At(offset, func(at *Record) {
-			if r.Last != string(at.Subject) || !s.held.Deleting.Load() || !protocol.Deletes(at.Record) { // as in lastOf
-				found = copyOf(at)
-			}
-		})
-		if err != nil || exists {
-			return found, err
-		}
-		s.mu.Lock()
-		s.index.Hide(offset) // it has expired, or was erased
-		s.mu.Unlock()
-	}
-}
-
-// locate returns the offset of the message that a request names. If the message may be among lost ones, that is an error.
-func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
-	from := max(r.Seq, 1) - 1
-	if !r.Time.IsZero() {
-		if from, err = s.offsetAt(r.Time); err != nil {
-			return 0, false, err
-		}
-	}
-	var lost subjectindex.Loss
-	search := func(x *subjectindex.Index) {
-		to := x.Next
-		switch {
-		case r.Last != "":
-			offset, exists = x.Newest(subjectindex.NewSelection(r.Last))
-		case r.Next != "":
-			offset, exists = x.Find(from, subjectindex.NewSelection(r.Next))
-		case !r.Time.IsZero():
-			offset, exists = x.Find(from, nil)
-		default:
-			offset, exists, to = from, x.At(from) != 0, r.Seq
-		}
-		switch {
-		case !exists:
-			lost = x.LostIn(from, to)
-		case r.Last != "":
-			lost = x.LostIn(offset, to)
-		}
-	}
-	if r.Last != "" {
-		err = s.held.LookLast([]string{r.Last}, search)
-	} else {
-		err = s.held.LookFrom(from, search)
-	}
-	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
-}
-
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it
 // does not learn what exists there, and the subject of the message that is found.
-func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*record, error) {
+func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*messages.Message, error) {
 	if err := q.mayUse(auth.Read, "", st, r.Filter()); err != nil {
 		return nil, err
 	}
@@ -100,15 +22,15 @@ func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.find(r)
+	found, err := s.messages().Find(q.server.ctx, r)
 	if err != nil || found == nil {
 		return nil, err
 	}
-	if err := q.may(auth.Read, "", string(found.subject)); err != nil {
+	if err := q.may(auth.Read, "", string(found.Subject)); err != nil {
 		return nil, err
 	}
 	if r.NoHeaders {
-		found.head = nil
+		found.Head = nil
 	}
 	return found, nil
 }
@@ -141,7 +63,7 @@ func (q *call) getMessage() (any, error) {
 	}
 	return struct {
 		Message message `json:"message"`
-	}{message{string(found.subject), sequence(found.offset), found.head, found.data, found.time}}, nil
+	}{message{string(found.Subject), messages.Sequence(found.Offset), found.Head, found.Data, found.Time}}, nil
 }
 
 // getDirect answers with the message itself, and with a status if there is none.
@@ -158,7 +80,7 @@ func (q *call) getDirect() (any, error) {
 	}
 	q.args = []string{name}
 	st, err := q.known()
-	var found *record
+	var found *messages.Message
 	switch {
 	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect: // as if nobody listened
 		q.send(q.reply, protocol.Status("503"), nil)
@@ -182,15 +104,15 @@ func (q *call) getDirect() (any, error) {
 		return nil, nil
 	}
 	if r.NoHeaders {
-		q.send(q.reply, nil, found.data)
+		q.send(q.reply, nil, found.Data)
 		return nil, nil
 	}
-	head := found.head
+	head := found.Head
 	if head == nil {
 		head = []byte(protocol.HeadLine + "\r\n\r\n")
 	}
 	head = fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n",
-		st.Name, found.subject, sequence(found.offset), found.time.Format(time.RFC3339Nano))
-	q.send(q.reply, head, found.data)
+		st.Name, found.Subject, messages.Sequence(found.Offset), found.Time.Format(time.RFC3339Nano))
+	q.send(q.reply, head, found.Data)
 	return nil, nil
 }

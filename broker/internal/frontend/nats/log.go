@@ -3,10 +3,10 @@ package nats
 import (
 	"context"
 	"errors"
-	"math"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 )
 
@@ -18,18 +18,13 @@ var ErrLost = streamrules.ErrLost
 
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {
-	streamrules.Log
+	messages.Log
 	kept.Log
+	tails.Log
 	// Rules lends what the node knows of the records that the stream holds.
 	Rules() *streamrules.Stream
-	// Confirm waits until this replica has all records that were acknowledged before the call.
-	Confirm(ctx context.Context) error
 	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.
 	CatchUp(ctx context.Context) error
-	// Follow has wake called when there are new records. wake must not block.
-	Follow(wake func()) (stop func())
-	// CommittedBefore is replica.Commits.Before.
-	CommittedBefore(t time.Time) uint64
 	// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if none can expire.
 	ExpiryTime() int64
 }
@@ -45,11 +40,4 @@ type Replica struct {
 	Name      string // as in New
 	Leads, Up bool
 	Lag       uint64 // entries that it lacks
-}
-
-// sequence is the number of a record for NATS clients, which count from 1.
-func sequence(offset uint64) uint64 { return offset + 1 }
-
-func timeOf(ms int64) time.Time {
-	return time.UnixMilli(min(ms, math.MaxInt64/int64(time.Millisecond))).UTC() // clients count nanoseconds in 64 bits
 }

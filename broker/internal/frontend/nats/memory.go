@@ -13,7 +13,6 @@ import (
 const (
 	subscriptionBytes = 512
 	levelBytes        = 384 // of the router, for each token of a filter
-	followBytes       = 64  // for each partition whose new records a subscription gets
 	capturedBytes     = 768 // a target
 	publicationBytes  = 512
 	headerBytes       = 48

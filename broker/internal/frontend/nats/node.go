@@ -9,11 +9,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -81,11 +81,7 @@ type Caller interface {
 	CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error)
 	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error)
 	DeleteStream(ctx context.Context, name string) error
-	// Erase deletes the records below an offset whose subject matches the filter. An empty filter matches all.
-	Erase(stream uint64, filter string, below uint64) error
-	// Remove takes records from all readers. filter has the subjects that the client has named, if any. details are for
-	// the audit log. With erase, the records also leave the disks without delay.
-	Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error
+	messages.Eraser
 	// Reserve finds room in the client's quotas; see engine.Caller.Reserve.
 	Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error)
 	// Acted writes an act that the node does not see to the audit log.

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -343,7 +344,7 @@ func (p *publication) answer(ack client.Ack, err error) {
 		p.refuse(err)
 	case p.reply != "":
 		b := append(make([]byte, 0, len(p.target.ack)+40), p.target.ack...)
-		b = strconv.AppendUint(b, sequence(ack.Offset), 10)
+		b = strconv.AppendUint(b, messages.Sequence(ack.Offset), 10)
 		if ack.Duplicate {
 			b = append(b, `,"duplicate":true`...)
 		} else if p.batch != nil {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -183,15 +184,15 @@ func (k *consumer) heartbeat(lines ...string) []byte {
 }
 
 // deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
-func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
+func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool {
 	if !k.stream.server.router.deliver(m) {
 		k.giveBack(r)
 		return false
 	}
-	if why, again := k.ledger.Redelivery(r.offset); again {
+	if why, again := k.ledger.Redelivery(r.Offset); again {
 		k.failed(diagnose.Redelivered, why)
 	}
-	k.ledger.Hand(r.offset, now) // if the message is lost on its way, it comes again
+	k.ledger.Hand(r.Offset, now) // if the message is lost on its way, it comes again
 	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)
 	k.used = now
 	return true

@@ -84,7 +84,7 @@ func (q *call) purgeStream() (any, error) {
 	if s.config().DenyPurge {
 		return nil, jsapi.Refuse(500, 10110, "stream purge not permitted")
 	}
-	purged, err := s.purge(q.acting(), &r)
+	purged, err := s.messages().Purge(q.acting(), &r)
 	if err == nil {
 		s.purged(r.Filter)
 	}
@@ -92,43 +92,4 @@ func (q *call) purgeStream() (any, error) {
 		Success bool   `json:"success"`
 		Purged  uint64 `json:"purged"`
 	}{err == nil, purged}, err
-}
-
-// purge deletes messages, and returns how many there were.
-func (s *stream) purge(by Caller, r *jsapi.PurgeRequest) (purged uint64, err error) {
-	var below uint64
-	var matching []uint64
-	err = s.held.Look(func(x *subjectindex.Index) {
-		if below = x.Next; r.Seq > 0 {
-			below = min(below, r.Seq-1)
-		}
-		if r.Filter == "" {
-			if r.Keep > 0 {
-				below = x.Nth(x.Seen - min(r.Keep, x.Seen))
-			}
-			purged = x.Seen - x.Count(below, nil)
-			return
-		}
-		matching = x.Offsets(r.Filter, below)
-		if purged = uint64(len(matching)) - min(r.Keep, uint64(len(matching))); purged < uint64(len(matching)) {
-			below, matching = matching[purged], matching[:purged]
-		}
-	})
-	switch { // also if purged is 0: the disks may have records that NATS clients do not see
-	case err != nil:
-	case r.Filter != "" && s.held.Stores():
-		err = s.held.Remove(offsets.Of(matching...), func(all offsets.Set) error {
-			return by.Remove(s.log.Stream().ID, r.Filter, fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below), all, true)
-		})
-	default:
-		err = by.Erase(s.log.Stream().ID, r.Filter, below)
-	}
-	if err != nil {
-		return 0, err
-	}
-	return purged, s.held.Look(func(x *subjectindex.Index) {
-		for _, at := range matching {
-			x.Hide(at)
-		}
-	})
 }

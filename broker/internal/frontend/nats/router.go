@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/filters"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
@@ -21,12 +22,12 @@ type subscription struct {
 	filter  string
 	queue   string // name of its group; empty: none
 	max     atomic.Int64
-	got     atomic.Int64            // messages that were delivered
-	begins  atomic.Pointer[[]begin] // for records of streams; replaced as a whole
-	noted   atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
-	rights  Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
-	owner   string                  // on a route: the name of the client
-	told    atomic.Bool             // see withheld
+	got     atomic.Int64 // messages that were delivered
+	tails   tails.Subscription
+	noted   atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that the roster has last been told of
+	rights  Rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	owner   string                 // on a route: the name of the client
+	told    atomic.Bool            // see withheld
 
 	validBy atomic.Value // the *cluster.Access by which the client's identity was last valid
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -51,7 +52,7 @@ type Server struct {
 	die   context.CancelFunc
 
 	mesh       mesh
-	tails      tails
+	tails      *tails.Set
 	publishers *inside.Pool
 
 	mu      sync.Mutex // guards the fields below
@@ -65,7 +66,8 @@ type Server struct {
 func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
-	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
+	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Done: &s.done, Logger: log,
+		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
@@ -182,7 +184,7 @@ func (c *conn) connect(given []byte) error {
 
 // StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
 func (s *Server) StreamsChanged() {
-	s.tails.changed()
+	s.tails.Changed()
 	s.mu.Lock()
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
@@ -291,7 +293,7 @@ func (s *Server) Close(ctx context.Context) {
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
-	s.tails.close()
+	s.tails.Close()
 	s.cancel()
 	stop := context.AfterFunc(ctx, func() {
 		for _, c := range s.all() {

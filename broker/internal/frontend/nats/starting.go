@@ -2,10 +2,10 @@ package nats
 
 import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 )
 
 // A consumer starts when the index has what streamrules.Stream.Needs says. For one that lags, that can take long. So the
@@ -19,30 +19,6 @@ func (s *stream) needs(name string) uint64 {
 		return s.held.Needs(ledger.Needs(state), known.Config.AllFilters())
 	}
 	return streamrules.End
-}
-
-// coverStart extends the index to where a new consumer begins, and returns an offset for lookAtStart.
-func (s *stream) coverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint64, err error) {
-	switch c.Deliver {
-	case "new":
-		from = streamrules.End
-	case "last":
-		from, err = streamrules.End, s.held.LookLast(c.AllFilters(), nil)
-	case "by_start_sequence":
-		from = c.StartSeq - 1
-	case "by_start_time":
-		from, err = s.startOffset(c)
-	}
-	if err != nil {
-		return 0, err
-	}
-	if position != nil {
-		from = min(from, *position)
-	}
-	if c.Deliver != "last_per_subject" {
-		from = s.held.Needs(from, c.AllFilters())
-	}
-	return from, s.held.Cover(from)
 }
 
 // needs returns from which offset on the consumer needs the index with these settings.
@@ -77,18 +53,9 @@ func (k *consumer) coverFor(c *jsapi.ConsumerConfig) error {
 	return k.stream.held.Cover(from)
 }
 
-// lookAtStart calls f with the index in which a consumer starts. The last record that coverStart has found for a new
-// one may be gone by now.
-func (s *stream) lookAtStart(c *jsapi.ConsumerConfig, isNew bool, from uint64, f func(*subjectindex.Index)) error {
-	if isNew && c.Deliver == "last" {
-		return s.held.LookLast(c.AllFilters(), f)
-	}
-	return s.held.LookFrom(from, f)
-}
-
 // coverReset extends the index to the sequence of a reset; 0: to the ack floor.
 func (k *consumer) coverReset(to uint64) error {
-	if to == 0 && !k.inbox.Ask(func() { to = sequence(k.ledger.Floor()) }) {
+	if to == 0 && !k.inbox.Ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
 		return k.errEnded()
 	}
 	return k.stream.held.Cover(to - 1)
@@ -101,7 +68,7 @@ func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
 	} else if err != jsapi.ErrNoConsumer {
 		return err
 	}
-	from, err := s.coverStart(c, position)
+	from, err := s.messages().CoverStart(c, position)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
@@ -34,6 +35,8 @@ type stream struct {
 
 	checking sync.Mutex // held while a message is compared with the log and stored
 }
+
+func (s *stream) messages() messages.Stream { return messages.Stream{Log: s.log, Held: s.held} }
 
 // config returns configOf the stream. It parses the settings only after they have changed.
 func (s *stream) config() *jsapi.StreamConfig {
@@ -80,20 +83,6 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	return now, nil
 }
 
-// offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
-// millisecond, unless the node remembers when it was committed.
-func (s *stream) offsetAt(t time.Time) (uint64, error) {
-	offset, err := s.log.OffsetAt(t.UnixMilli())
-	if err != nil {
-		return offset, err
-	}
-	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
-		offset++
-	}
-	later, err := s.log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
-	return min(max(offset, s.log.CommittedBefore(t)), later), err
-}
-
 // replicasOf returns the nodes of a stream.
 func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 	c := &jsapi.Cluster{Name: s.self.Cluster}
@@ -105,63 +94,6 @@ func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 		}
 	}
 	return c
-}
-
-// mostDeleted is how many sequences of deleted messages an answer lists at most. They take less than a message may have.
-const mostDeleted = 40_000
-
-// state describes the stream. With a filter it lists its subjects, too.
-func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
-	filter := r.Filter
-	estimate, err := s.held.Estimate()
-	if err != nil {
-		return out, err
-	}
-	var first, newest, end uint64
-	inStore := false // an estimate does not wait for a download
-	if estimate != nil && *r == (jsapi.InfoRequest{}) {
-		first, newest, end, inStore = estimate.First, estimate.End-1, estimate.End, estimate.InStore
-		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
-	} else {
-		err := s.held.Look(func(x *subjectindex.Index) {
-			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
-			out.Subjects, newest = len(x.ByName), x.Skipped.Back(end, 1)
-			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)
-			if r.Deleted && out.NumDeleted <= mostDeleted {
-				for offset := range x.Gaps {
-					out.Deleted = append(out.Deleted, sequence(offset))
-				}
-			}
-			if filter == "" {
-				return
-			}
-			out.BySubject = make(map[string]uint64)
-			x.Each(subjectindex.NewSelection(filter), func(s *subjectindex.Subject) { out.BySubject[s.Name] = s.Count })
-		})
-		if err != nil {
-			return out, err
-		}
-	}
-	if r.Deleted && out.NumDeleted > mostDeleted {
-		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
-	}
-	out.Consumers = len(s.names())
-	if out.LastSeq = end; end == 0 {
-		return out, nil
-	}
-	out.FirstSeq = sequence(first)
-	if last := s.held.LastTime(); last != 0 {
-		out.LastTime = timeOf(last)
-	}
-	if out.Messages == 0 {
-		return out, nil
-	}
-	// A record that cannot be read has no time. The rest of the answer is still right.
-	if !inStore {
-		_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
-	}
-	_, _ = s.log.At(newest, func(r *Record) { out.LastTime = timeOf(r.Stored) })
-	return out, nil
 }
 
 // bounded returns a context for what a request asks of the cluster.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,10 +20,11 @@ func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.Strea
 	if err != nil {
 		return nil, err
 	}
-	state, err := opened.state(&r)
+	state, err := opened.messages().State(&r)
 	if err != nil {
 		return nil, err
 	}
+	state.Consumers = len(opened.names())
 	return s.infoOf(st, state), nil
 }
 
@@ -287,12 +289,12 @@ func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 	p := has.Partitions[0]
 	state := jsapi.StreamState{Messages: st.Partitions[0].Span(p.LogStart, p.HighWatermark), Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: q.server.countConsumers(ctx, st)}
 	if p.HighWatermark > 0 {
-		state.FirstSeq = sequence(p.LogStart)
+		state.FirstSeq = messages.Sequence(p.LogStart)
 	}
 	return q.server.infoOf(st, state), nil
 }
 
 // infoOf describes a stream with a state. This node needs no replica of it.
 func (s *Server) infoOf(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
-	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: messages.TimeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
 }

@@ -66,7 +66,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	c.mu.Unlock()
 	c.noteSubject(roster.Subscribe, s.filter)
 	if !c.inside && !protocol.Private(s.filter) {
-		c.server.tails.add(s)
+		c.server.tails.Add(&s.tails, s.filter, c.state)
 		c.unheard = true
 	}
 	c.server.router.tree.Add(s.filter, s) // first: a push consumer of another node sends as soon as it learns of the subscription
@@ -167,5 +167,5 @@ func (c *conn) unsubscribe(s *subscription) {
 func (s *Server) drop(sub *subscription) {
 	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
 	s.router.tree.Remove(sub.filter, sub)
-	s.tails.remove(sub)
+	s.tails.Remove(&sub.tails)
 }

@@ -1,0 +1,161 @@
+package messages
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+)
+
+// Find returns the message that a request names, or nil.
+func (s Stream) Find(ctx context.Context, r *jsapi.GetRequest) (found *Message, err error) {
+	if r.Last != "" { // another node may lead by now, and have a newer message
+		if err := s.Log.Confirm(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		offset, exists, err := s.locate(r)
+		if err != nil || !exists {
+			return nil, err
+		}
+		exists, err = s.Log.At(offset, func(at *streamrules.Record) {
+			if r.Last != string(at.Subject) || !s.Held.Deleting.Load() || !protocol.Deletes(at.Record) { // as in LastOf
+				found = CopyOf(at)
+			}
+		})
+		if err != nil || exists {
+			return found, err
+		}
+		s.Held.Mu.Lock()
+		s.Held.Index.Hide(offset) // it has expired, or was erased
+		s.Held.Mu.Unlock()
+	}
+}
+
+// locate returns the offset of the message that a request names. If the message may be among lost ones, that is an error.
+func (s Stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
+	from := max(r.Seq, 1) - 1
+	if !r.Time.IsZero() {
+		if from, err = s.offsetAt(r.Time); err != nil {
+			return 0, false, err
+		}
+	}
+	var lost subjectindex.Loss
+	search := func(x *subjectindex.Index) {
+		to := x.Next
+		switch {
+		case r.Last != "":
+			offset, exists = x.Newest(subjectindex.NewSelection(r.Last))
+		case r.Next != "":
+			offset, exists = x.Find(from, subjectindex.NewSelection(r.Next))
+		case !r.Time.IsZero():
+			offset, exists = x.Find(from, nil)
+		default:
+			offset, exists, to = from, x.At(from) != 0, r.Seq
+		}
+		switch {
+		case !exists:
+			lost = x.LostIn(from, to)
+		case r.Last != "":
+			lost = x.LostIn(offset, to)
+		}
+	}
+	if r.Last != "" {
+		err = s.Held.LookLast([]string{r.Last}, search)
+	} else {
+		err = s.Held.LookFrom(from, search)
+	}
+	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
+}
+
+// LastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
+// or if the last one is a deletion. With needed, it is an error if a later one may be lost. Without it, only the end is valid.
+func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error) {
+	if !needed {
+		err = s.Held.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
+		return 0, end, err
+	}
+	var lost subjectindex.Loss
+	err = s.Held.LookLast([]string{subject}, func(x *subjectindex.Index) {
+		end = x.Next
+		if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
+			last = Sequence(offset)
+		}
+		lost = x.LostIn(last, end)
+	})
+	if err == nil {
+		err = jsapi.AmongLost(lost)
+	}
+	if err == nil && last > 0 && s.Held.Deleting.Load() {
+		_, err = s.Log.At(last-1, func(r *streamrules.Record) {
+			if protocol.Deletes(r.Record) {
+				last = 0
+			}
+		})
+		if errors.Is(err, streamrules.ErrLost) { // the key can still get a new value
+			err = nil
+		}
+	}
+	return last, end, err
+}
+
+// offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
+// millisecond, unless the node remembers when it was committed.
+func (s Stream) offsetAt(t time.Time) (uint64, error) {
+	offset, err := s.Log.OffsetAt(t.UnixMilli())
+	if err != nil {
+		return offset, err
+	}
+	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
+		offset++
+	}
+	later, err := s.Log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
+	return min(max(offset, s.Log.CommittedBefore(t)), later), err
+}
+
+// StartOffset returns the offset of a consumer's start time, if it has one.
+func (s Stream) StartOffset(c *jsapi.ConsumerConfig) (uint64, error) {
+	if c.StartTime == nil {
+		return 0, nil
+	}
+	return s.offsetAt(*c.StartTime)
+}
+
+// CoverStart extends the index to where a new consumer begins, and returns an offset for LookAtStart.
+func (s Stream) CoverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint64, err error) {
+	switch c.Deliver {
+	case "new":
+		from = streamrules.End
+	case "last":
+		from, err = streamrules.End, s.Held.LookLast(c.AllFilters(), nil)
+	case "by_start_sequence":
+		from = c.StartSeq - 1
+	case "by_start_time":
+		from, err = s.StartOffset(c)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if position != nil {
+		from = min(from, *position)
+	}
+	if c.Deliver != "last_per_subject" {
+		from = s.Held.Needs(from, c.AllFilters())
+	}
+	return from, s.Held.Cover(from)
+}
+
+// LookAtStart calls f with the index in which a consumer starts. The last record that CoverStart has found for a new
+// one may be gone by now.
+func (s Stream) LookAtStart(c *jsapi.ConsumerConfig, isNew bool, from uint64, f func(*subjectindex.Index)) error {
+	if isNew && c.Deliver == "last" {
+		return s.Held.LookLast(c.AllFilters(), f)
+	}
+	return s.Held.LookFrom(from, f)
+}

@@ -1,0 +1,50 @@
+// Package messages finds, counts and purges the messages of a stream. The caller has checked the permissions.
+package messages
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+)
+
+// Stream is a stream as NATS clients see it. Its methods are safe for concurrent use, and may read the disk.
+type Stream struct {
+	Log  Log
+	Held *streamrules.Stream
+}
+
+// Log is this node's replica of the stream's partition.
+type Log interface {
+	streamrules.Log
+	// Confirm waits until this replica has all records that were acknowledged before the call.
+	Confirm(ctx context.Context) error
+	// CommittedBefore is replica.Commits.Before.
+	CommittedBefore(t time.Time) uint64
+}
+
+// Message is a copy of a record, as NATS clients get it.
+type Message struct {
+	Subject []byte
+	Head    []byte
+	Data    []byte
+	Offset  uint64
+	Time    time.Time
+	TTL     int64 // ms; 0: it does not expire
+}
+
+// CopyOf returns the message of a record.
+func CopyOf(r *streamrules.Record) *Message {
+	return &Message{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, TimeOf(r.Stored), r.TTL()}
+}
+
+// Sequence is the number of a record for NATS clients, which count from 1.
+func Sequence(offset uint64) uint64 { return offset + 1 }
+
+// TimeOf converts Unix milliseconds.
+func TimeOf(ms int64) time.Time {
+	return time.UnixMilli(min(ms, math.MaxInt64/int64(time.Millisecond))).UTC() // clients count nanoseconds in 64 bits
+}

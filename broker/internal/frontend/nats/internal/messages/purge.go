@@ -1,0 +1,57 @@
+package messages
+
+import (
+	"fmt"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/internal/offsets"
+)
+
+// Eraser deletes records on behalf of a client.
+type Eraser interface {
+	// Erase deletes the records below an offset whose subject matches the filter. An empty filter matches all.
+	Erase(stream uint64, filter string, below uint64) error
+	// Remove takes records from all readers. filter has the subjects that the client has named, if any. details are for
+	// the audit log. With erase, the records also leave the disks without delay.
+	Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error
+}
+
+// Purge deletes messages, and returns how many there were.
+func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err error) {
+	var below uint64
+	var matching []uint64
+	err = s.Held.Look(func(x *subjectindex.Index) {
+		if below = x.Next; r.Seq > 0 {
+			below = min(below, r.Seq-1)
+		}
+		if r.Filter == "" {
+			if r.Keep > 0 {
+				below = x.Nth(x.Seen - min(r.Keep, x.Seen))
+			}
+			purged = x.Seen - x.Count(below, nil)
+			return
+		}
+		matching = x.Offsets(r.Filter, below)
+		if purged = uint64(len(matching)) - min(r.Keep, uint64(len(matching))); purged < uint64(len(matching)) {
+			below, matching = matching[purged], matching[:purged]
+		}
+	})
+	switch { // also if purged is 0: the disks may have records that NATS clients do not see
+	case err != nil:
+	case r.Filter != "" && s.Held.Stores():
+		err = s.Held.Remove(offsets.Of(matching...), func(all offsets.Set) error {
+			return by.Remove(s.Log.Stream().ID, r.Filter, fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below), all, true)
+		})
+	default:
+		err = by.Erase(s.Log.Stream().ID, r.Filter, below)
+	}
+	if err != nil {
+		return 0, err
+	}
+	return purged, s.Held.Look(func(x *subjectindex.Index) {
+		for _, at := range matching {
+			x.Hide(at)
+		}
+	})
+}

@@ -1,0 +1,63 @@
+package messages
+
+import (
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+)
+
+// mostDeleted is how many sequences of deleted messages an answer lists at most. They take less than a message may have.
+const mostDeleted = 40_000
+
+// State describes the stream, without its consumers. With a filter it lists its subjects, too.
+func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
+	filter := r.Filter
+	estimate, err := s.Held.Estimate()
+	if err != nil {
+		return out, err
+	}
+	var first, newest, end uint64
+	inStore := false // an estimate does not wait for a download
+	if estimate != nil && *r == (jsapi.InfoRequest{}) {
+		first, newest, end, inStore = estimate.First, estimate.End-1, estimate.End, estimate.InStore
+		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
+	} else {
+		err := s.Held.Look(func(x *subjectindex.Index) {
+			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
+			out.Subjects, newest = len(x.ByName), x.Skipped.Back(end, 1)
+			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)
+			if r.Deleted && out.NumDeleted <= mostDeleted {
+				for offset := range x.Gaps {
+					out.Deleted = append(out.Deleted, Sequence(offset))
+				}
+			}
+			if filter == "" {
+				return
+			}
+			out.BySubject = make(map[string]uint64)
+			x.Each(subjectindex.NewSelection(filter), func(s *subjectindex.Subject) { out.BySubject[s.Name] = s.Count })
+		})
+		if err != nil {
+			return out, err
+		}
+	}
+	if r.Deleted && out.NumDeleted > mostDeleted {
+		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
+	}
+	if out.LastSeq = end; end == 0 {
+		return out, nil
+	}
+	out.FirstSeq = Sequence(first)
+	if last := s.Held.LastTime(); last != 0 {
+		out.LastTime = TimeOf(last)
+	}
+	if out.Messages == 0 {
+		return out, nil
+	}
+	// A record that cannot be read has no time. The rest of the answer is still right.
+	if !inStore {
+		_, _ = s.Log.At(first, func(r *streamrules.Record) { out.FirstTime = TimeOf(r.Stored) })
+	}
+	_, _ = s.Log.At(newest, func(r *streamrules.Record) { out.LastTime = TimeOf(r.Stored) })
+	return out, nil
+}
