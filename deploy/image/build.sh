@@ -12,7 +12,7 @@ buildah manifest create "$list"
 for arch in ${architectures//,/ }; do
 	id=$(buildah build --quiet --platform "linux/$arch" --build-arg "TARGETARCH=$arch" --timestamp "$SOURCE_DATE_EPOCH" \
 		--label "org.opencontainers.image.title=Tidewire" --label "org.opencontainers.image.version=$version" \
-		--label "org.opencontainers.image.source=https://github.com/tidewire/tidewire" --label "org.opencontainers.image.licenses=Apache-2.0" \
+		--label "org.opencontainers.image.licenses=Apache-2.0" \
 		--file "$here/Dockerfile" "$context")
 	built+=("$id")
 	buildah manifest add --os linux --arch "$arch" "$list" "$id"

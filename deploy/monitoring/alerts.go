@@ -11,8 +11,8 @@ import (
 //go:embed alerts.yaml
 var alerts string
 
-// Runbooks is the page with a chapter for each alert.
-const Runbooks = "https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md"
+// Runbooks is the page with a chapter for each alert, where the packages and the image install it.
+const Runbooks = "file:///usr/share/doc/tidewire/docs/runbooks.md"
 
 // DefaultJob matches the job tidewire, and the jobs of the Helm chart. The Prometheus operator names these after a service, such as tidewire-nodes.
 const DefaultJob = "tidewire|.*tidewire.*-nodes"

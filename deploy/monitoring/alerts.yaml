@@ -1,5 +1,6 @@
 # Alert rules for Tidewire nodes. `tidewire generate alerts` prints them, and can adapt them to your Prometheus.
-# The page at runbook_url says for each alert what it means and what to do.
+# The page at runbook_url says for each alert what it means and what to do. It is docs/runbooks.md in the archive
+# and in the source. `tidewire generate alerts --runbooks URL` links to your own copy.
 #
 # The nodes judge their cluster, and export what `tidewire why` finds as tidewire_findings. An alert about a finding only says how long it must last.
 # The other alerts are about what the nodes have no finding for.
@@ -22,7 +23,7 @@ groups:
         annotations:
           summary: "Prometheus cannot reach {{ or $labels.instance `any node` }}"
           description: "The node is down, unreachable, or still recovering its data. It opens its port after the recovery."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiredown
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiredown
       - alert: TidewireNotReady
         expr: tidewire_ready == 0
         for: 3m
@@ -30,7 +31,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve"
           description: "`tidewire health` lists the checks that fail."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenotready
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirenotready
       - alert: TidewireNoLeader
         expr: max by (job, namespace) (cluster:tidewire_findings:max{kind="no-quorum"})
         for: 1m
@@ -38,7 +39,7 @@ groups:
         annotations:
           summary: "no majority of the nodes of {{ $labels.job }} works"
           description: "`tidewire why` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenoleader
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirenoleader
       - alert: TidewirePartitionsNotServing
         expr: max by (job, namespace) (cluster:tidewire_findings:max{kind=~"streams-stopped|streams-electing"})
         for: 2m
@@ -46,7 +47,7 @@ groups:
         annotations:
           summary: "some partitions of {{ $labels.job }} accept no publishes"
           description: "`tidewire why` names the streams, the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepartitionsnotserving
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirepartitionsnotserving
       - alert: TidewireNodeLost
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"node-down|node-cut-off"})
         for: 5m
@@ -54,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} does not answer the other nodes"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenodelost
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirenodelost
       # The nodes count these partitions by the rule from which their findings about outages follow.
       - alert: TidewireMajorityAtRisk
         expr: sum by (job, namespace) (tidewire_partitions_at_risk) > 0
@@ -63,7 +64,7 @@ groups:
         annotations:
           summary: "partitions of {{ $labels.job }} that stop if one more node fails: {{ $value }}"
           description: "A replica of each is down, full, hung, partitioned or lagging. `tidewire why` says which node is the cause."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiremajorityatrisk
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiremajorityatrisk
       - alert: TidewireFollowerBehind
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="node-behind"})
         for: 10m
@@ -71,7 +72,7 @@ groups:
         annotations:
           summary: "the replicas on {{ $labels.about }} of {{ $labels.job }} lag behind their leaders"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirefollowerbehind
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirefollowerbehind
       - alert: TidewireVersionsDiffer
         expr: count by (job, namespace) (count by (job, namespace, version) (tidewire_build_info)) > 1
         for: 1d
@@ -79,7 +80,7 @@ groups:
         annotations:
           summary: "the nodes of {{ $labels.job }} have run {{ $value }} different versions for a day"
           description: "Finish the upgrade. The cluster uses new features only after all nodes have the new version."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireversionsdiffer
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireversionsdiffer
       - alert: TidewireClockDistrusted
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"clock-distrusted|clocks-differ"})
         for: 10m
@@ -87,7 +88,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} distrusts a clock ({{ $labels.about }}), and deletes nothing for its age"
           description: "`tidewire why` names the nodes. If a clock is wrong, correct it within the hour."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireclockdistrusted
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireclockdistrusted
       - alert: TidewireCertificateExpires
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="certificate-expires"})
         for: 10m
@@ -95,7 +96,7 @@ groups:
         annotations:
           summary: "a certificate of {{ $labels.job }} ({{ $labels.about }}) expires soon"
           description: "After that, neither clients nor other nodes can connect. `tidewire why` says which one, and when."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirecertificateexpires
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirecertificateexpires
       - alert: TidewireBackupOld
         expr: time() - max by (job, cluster) (tidewire_backup_last_success_timestamp_seconds) > 36 * 3600
         for: 10m
@@ -103,14 +104,14 @@ groups:
         annotations:
           summary: "the last complete backup is {{ $value | humanizeDuration }} old"
           description: "`tidewire backup create` fails or does not run. Run it by hand to see why."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirebackupold
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirebackupold
       - alert: TidewirePanics
         expr: increase(tidewire_panics_total[15m]) > 0 or increase(tidewire_rpc_panics_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a bug, and failed a request because of it"
           description: "The stack trace is in the node's log. Please report it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepanics
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirepanics
       # The findings of all kinds that have no alert of their own, also those of later versions.
       - record: cluster:tidewire_findings:other
         expr: |-
@@ -128,7 +129,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has the problem {{ $labels.kind }} ({{ $labels.about }})"
           description: "`tidewire why` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireproblem
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireproblem
       # The range bridges the times in which a node that keeps crashing is down.
       - alert: TidewireRepeatedFailures
         expr: |-
@@ -140,7 +141,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has repeated failures: {{ $labels.kind }} ({{ $labels.about }})"
           description: "`tidewire why` has the counts and the last error, and says how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirerepeatedfailures
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirerepeatedfailures
       - alert: TidewireWarning
         expr: cluster:tidewire_findings:other{level="warning"}
         for: 1h
@@ -148,7 +149,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has the warning {{ $labels.kind }} ({{ $labels.about }})"
           description: "`tidewire why` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewarning
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirewarning
 
   - name: tidewire-disk
     rules:
@@ -162,7 +163,7 @@ groups:
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} stores no records, because its disk is almost full"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfull
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirediskfull
       # The next two alerts share a kind. The second one fires if the forecast of the node also sees the disk fill.
       - alert: TidewireDiskFillsUp
         expr: |-
@@ -173,7 +174,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will soon be full if the current rate continues"
           description: "`tidewire why {{ $labels.about }}` says when, and which stream grows most."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfillsup
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirediskfillsup
       - alert: TidewireDiskFullTomorrow
         expr: |-
           max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-filling"})
@@ -183,7 +184,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will be full, as its forecast says"
           description: "`tidewire why {{ $labels.about }}` says when, and which stream grows most."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfulltomorrow
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirediskfulltomorrow
       # The nodes have no finding for a disk that has little room and does not fill. If they have one for this disk, its alert is enough.
       - alert: TidewireDiskLow
         expr: |-
@@ -195,14 +196,14 @@ groups:
         annotations:
           summary: "only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
           description: "Free space. The node refuses publishes before the disk is full."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiredisklow
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiredisklow
       - alert: TidewireWriteFailed
         expr: tidewire_write_failed == 1
         labels: {severity: critical}
         annotations:
           summary: "a write failed on {{ $labels.instance }}"
           description: "The process exits. All acknowledged records are on disk. Check the disk before you start the node again."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewritefailed
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirewritefailed
       - alert: TidewireDiskHangs
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-hangs"})
         for: 15s
@@ -210,7 +211,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} hangs"
           description: "The node stores nothing until a write returns. Check the disk (dmesg, iostat). `tidewire why` says which streams are affected."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskhangs
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirediskhangs
       - alert: TidewireSlowFsync
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-slow"})
         for: 10m
@@ -218,7 +219,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.about }} of {{ $labels.job }} is slow"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowfsync
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireslowfsync
       # A repair may end the finding between two scrapes. Then only the counter tells of the damage.
       - alert: TidewireDamage
         expr: |-
@@ -229,7 +230,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has found corrupt records ({{ or $labels.about $labels.instance }})"
           description: "`tidewire why` lists those that are not repaired yet, and the node log lists all of them. Check the disk in any case."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiredamage
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiredamage
 
   - name: tidewire-clients
     rules:
@@ -240,7 +241,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses publishes with {{ $labels.code }}"
           description: "`tidewire explain {{ $labels.code }}` says why, and what to do."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepublishesrefused
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirepublishesrefused
       - alert: TidewireSlowAcks
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="stream-slow"})
         for: 10m
@@ -248,7 +249,7 @@ groups:
         annotations:
           summary: "publishers to {{ $labels.about }} of {{ $labels.job }} wait long for their acknowledgements"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowacks
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireslowacks
       # The nodes have a finding only for the memory for publishes.
       - alert: TidewireMemoryBudgetFull
         expr: |-
@@ -259,7 +260,7 @@ groups:
         annotations:
           summary: "{{ or $labels.about $labels.instance }} of {{ $labels.job }} has almost used up its memory for {{ $labels.budget }}"
           description: "publish: see `tidewire why`. outbound: readers are slow. inbound: clients send incomplete frames."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirememorybudgetfull
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirememorybudgetfull
       # The finding ends soon after a program has learned of the loss. If no scrape has seen it, the counter tells of the loss.
       - alert: TidewireConsumerLosesRecords
         expr: |-
@@ -270,7 +271,7 @@ groups:
         annotations:
           summary: "retention has deleted records before {{ or $labels.about (print `a consumer of ` $labels.stream) }} of {{ $labels.job }} had processed them"
           description: "`tidewire why consumer NAME` says how many, and how to fix it. `tidewire consumer ls` lists the consumers."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerlosesrecords
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireconsumerlosesrecords
       - alert: TidewireConsumerWillLoseRecords
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-losing"})
         for: 5m
@@ -278,7 +279,7 @@ groups:
         annotations:
           summary: "retention may soon delete records that {{ $labels.about }} of {{ $labels.job }} has not processed"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerwillloserecords
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireconsumerwillloserecords
       - alert: TidewireConsumerFallsBehind
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-behind"})
         for: 1h
@@ -286,7 +287,7 @@ groups:
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} is lagging"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerfallsbehind
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireconsumerfallsbehind
       - alert: TidewireConsumerStalled
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"consumer-absent|consumer-stuck|consumer-full"})
         for: 10m
@@ -294,7 +295,7 @@ groups:
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} is stuck"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerstalled
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireconsumerstalled
       - alert: TidewireJobsDropped
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-dropping"})
         for: 1m
@@ -302,4 +303,4 @@ groups:
         annotations:
           summary: "{{ $labels.about }} of {{ $labels.job }} drops jobs that have failed"
           description: "`tidewire why {{ $labels.about }}` has the last error, and says how to redeliver them."
-          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirejobsdropped
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirejobsdropped

@@ -16,19 +16,11 @@ var (
 	runbookURL = regexp.MustCompile(`(?m)^          runbook_url: (\S+)$`)
 )
 
-// Each alert has a link to its own chapter of docs/runbooks.md, in the repository that go.mod names.
+// Each alert has a link to its own chapter of docs/runbooks.md. deploy/packages/check.sh checks that it is installed.
 func TestRunbooks(t *testing.T) {
-	mod, err := os.ReadFile("../../go.mod")
-	if err != nil {
-		t.Fatal(err)
-	}
 	page, err := os.ReadFile("../../docs/runbooks.md")
 	if err != nil {
 		t.Fatal(err)
-	}
-	repository := strings.Fields(string(mod))[1]
-	if want := "https://" + repository + "/blob/main/docs/runbooks.md"; Runbooks != want {
-		t.Errorf("the runbooks are at %s, not %s", want, Runbooks)
 	}
 	chapters := strings.Split(string(page), "\n## ")[1:]
 	names, links := alertName.FindAllStringSubmatch(alerts, -1), runbookURL.FindAllStringSubmatch(alerts, -1)

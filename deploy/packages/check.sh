@@ -25,6 +25,12 @@ for file in $protos; do
 	cmp "../../$file" "$dir/root/usr/share/tidewire/$file" || fail "the package lacks $file"
 	cmp "../../$file" "$dir/archive/$file" || fail "the archive lacks $file"
 done
+# Errors, help, alerts and the service name these pages.
+pages=$(grep -aohE 'docs/((guides|reference)/[a-z-]+|runbooks|README)\.md' "$dir/root/usr/bin/tidewire" ../systemd/tidewire.service | sort -u)
+for file in $pages; do
+	cmp "../../$file" "$dir/root/usr/share/doc/tidewire/$file" || fail "the package lacks $file"
+	cmp "../../$file" "$dir/archive/$file" || fail "the archive lacks $file"
+done
 [ "$(find "$dir/root" -type f -printf '%T@\n' | sort -u | wc -l)" = 1 ] || fail "not every file has the time of the commit, so two builds differ"
 # The SBOM has exactly those libraries of npm whose licences the console shows.
 diff <(sed -n 's|^Source: .*/package/\(.*\)/v/\(.*\)|\1@\2|p' ../../broker/console/dist/licences.txt | sort) \

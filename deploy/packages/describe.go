@@ -92,13 +92,15 @@ func (r *release) describe() error {
 	return r.bom(libraries)
 }
 
-// copyProtos copies the descriptions of the gRPC services. They keep their paths, because they import each other by these.
-func (r *release) copyProtos() (err error) {
+// copySources copies the manual and the descriptions of the gRPC services. They keep their paths, because they refer to
+// each other by these.
+func (r *release) copySources() error {
 	source := os.DirFS(r.root)
-	if r.protos, err = fs.Glob(source, "proto/*/*/*.proto"); err != nil {
-		return err
+	for _, pattern := range []string{"proto/*/*/*.proto", "*.md", "docs/*.*", "docs/*/*.md", "docs/examples/*/[a-z]*.*"} {
+		found, _ := fs.Glob(source, pattern) // fails only for a bad pattern
+		r.sources = append(r.sources, found...)
 	}
-	for _, path := range r.protos {
+	for _, path := range r.sources {
 		text, err := fs.ReadFile(source, path)
 		if err == nil {
 			err = write(r.shared(path), text)
@@ -218,7 +220,7 @@ func (r *release) licences(libraries []*library) error {
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "Tidewire %s\nSource: https://github.com/tidewire/tidewire\n\n%s\n\nThe program contains the following libraries.\n\n", r.version, strings.TrimSpace(string(own)))
+	fmt.Fprintf(&b, "Tidewire %s\n\n%s\n\nThe program contains the following libraries.\n\n", r.version, strings.TrimSpace(string(own)))
 	for _, l := range libraries {
 		fmt.Fprintf(&b, "%s\n%s %s\nSource: https://pkg.go.dev/%s\n\n%s", strings.Repeat("=", 80), l.Path, l.Version, l.Path, l.licence)
 	}

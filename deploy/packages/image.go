@@ -80,6 +80,9 @@ func (r *release) imageFiles(dir string) error {
 			return err
 		}
 	}
+	if err := os.CopyFS(filepath.Join(dir, "usr/share/doc/tidewire/docs"), os.DirFS(r.shared("docs"))); err != nil {
+		return err
+	}
 	goroot, err := output("go", "env", "GOROOT")
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ type release struct {
 	only      []string // of archive, deb, rpm and image
 	quick     bool     // compress the packages less
 	program   string   // a program for this machine that is there already; empty: build one
-	protos    []string // the .proto files, such as proto/log/v1/log.proto; copyProtos finds them
+	sources   []string // the files of copySources, such as proto/log/v1/log.proto
 }
 
 type platform struct{ os, arch string }
@@ -129,7 +129,7 @@ func (r *release) build() error {
 			linux = append(linux, p.arch)
 		}
 	}
-	steps = append(steps, step{"manual pages, completions and licences", r.describe}, step{".proto files", r.copyProtos})
+	steps = append(steps, step{"manual pages, completions and licences", r.describe}, step{".proto files", r.copySources})
 	for _, kind := range r.only {
 		switch {
 		case kind == "archive":

@@ -7,7 +7,6 @@ release: "1"
 section: net
 priority: optional
 maintainer: ${MAINTAINER}
-homepage: https://github.com/tidewire/tidewire
 license: Apache-2.0
 description: |-
   durable streaming broker
@@ -37,6 +36,10 @@ contents:
   - src: ${STAGE}/shared/changelog.Debian.gz
     dst: /usr/share/doc/tidewire/changelog.Debian.gz
     packager: deb
+  - src: ${STAGE}/shared/docs
+    dst: /usr/share/doc/tidewire/docs
+  - src: ${STAGE}/shared/*.md
+    dst: /usr/share/doc/tidewire/
   - src: ${STAGE}/shared/proto
     dst: /usr/share/tidewire/proto
   - src: ${STAGE}/shared/man/*.1.gz

@@ -32,14 +32,13 @@ func (r *release) archive(p platform) error {
 	}
 	files := []file{
 		{r.binary(p), "tidewire", 0o755},
-		{filepath.Join(r.root, "README.md"), "README.md", 0o644},
 		{filepath.Join(r.root, "LICENSE"), "LICENSE", 0o644},
 		{r.shared("copyright"), "LICENSES-OF-LIBRARIES", 0o644},
 		{r.shared("completions/tidewire.bash"), "completions/tidewire.bash", 0o644},
 		{r.shared("completions/_tidewire"), "completions/_tidewire", 0o644},
 		{r.shared("completions/tidewire.fish"), "completions/tidewire.fish", 0o644},
 	}
-	for _, path := range r.protos {
+	for _, path := range r.sources {
 		files = append(files, file{r.shared(path), path, 0o644})
 	}
 	for _, file := range files {

@@ -5,5 +5,4 @@ type: application
 version: 0.2.0
 appVersion: 0.2.0
 kubeVersion: ">=1.27.0-0"
-home: https://github.com/tidewire/tidewire
 keywords: [streaming, messaging, queue, raft]

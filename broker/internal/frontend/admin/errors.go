@@ -25,7 +25,8 @@ import (
 // domain is the domain of every ErrorInfo. Its reasons are the names of the codes in docs/protocol.md, and those below.
 const domain = "tidewire"
 
-const helpURL = "https://github.com/tidewire/tidewire/blob/main/docs/reference/errors.md#"
+// helpURL is where the packages and the image install the list of errors.
+const helpURL = "file:///usr/share/doc/tidewire/docs/reference/errors.md#"
 
 // failure is an error that this package defines.
 type failure struct {
@@ -156,7 +157,9 @@ func violation(field, message string) *errdetails.BadRequest {
 }
 
 func help(id explain.ID) *errdetails.Help {
-	return &errdetails.Help{Links: []*errdetails.Help_Link{{Description: "what it means and what to do", Url: helpURL + strings.ToLower(id.String())}}}
+	return &errdetails.Help{Links: []*errdetails.Help_Link{{
+		Description: "`tidewire explain " + id.String() + "` says what it means and what to do",
+		Url:         helpURL + strings.ToLower(id.String())}}}
 }
 
 func build(code codes.Code, message string, details ...protoadapt.MessageV1) error {

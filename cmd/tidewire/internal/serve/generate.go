@@ -119,7 +119,7 @@ Each alert has a link to a page that says what it means and what to do.`,
 	}
 	g.addFlags(c, "a PrometheusRule")
 	c.Flags().StringVar(&g.options.Job, "job", monitoring.DefaultJob, "`REGEXP` for the Prometheus jobs that scrape nodes")
-	c.Flags().StringVar(&g.options.Runbooks, "runbooks", "", "`URL` of your copy of the page that says what to do (default the one on GitHub)")
+	c.Flags().StringVar(&g.options.Runbooks, "runbooks", "", "`URL` of your copy of the page that says what to do (default the installed docs/runbooks.md)")
 	return c
 }
 
