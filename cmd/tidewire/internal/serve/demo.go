@@ -31,8 +31,9 @@ With --nodes 3, the demo runs three nodes and kills the leader while it publishe
 how long no record was acknowledged, and reads the records from every node.
 
 The text is every text file in this directory that git tracks, or every text file if there is
-no git repository. The demo repeats the text until it has published a million records or five
-seconds have passed. With --file, it publishes that file once.`
+no git repository. Without any, it is Tidewire's own help. The demo repeats the text until it
+has published a million records or five seconds have passed. With --file, it publishes that
+file once.`
 
 const (
 	demoRecords = 1_000_000
@@ -102,7 +103,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, d.clean()) }()
 	if d.text, err = collectText(d.file, filepath.Join(d.dir, "text")); err != nil {
-		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "run it in a directory with text files, or name one with --file"}
+		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "name a text file with --file"}
 	}
 	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN"} { // the child processes use neither: the demo's nodes are only for it
 		if err := os.Unsetenv(name); err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -26,7 +27,7 @@ const (
 type demoText struct {
 	path   string
 	files  int
-	named  string // the one file, if one was named
+	named  string // the source, unless that is the directory
 	lines  uint64
 	bytes  int64
 	passes uint64
@@ -122,6 +123,21 @@ func (t *demoText) addAll(out io.Writer) error {
 			}
 		}
 	}
+	if t.lines == 0 {
+		return t.addOwn(out)
+	}
+	return nil
+}
+
+// addOwn appends the texts of tidewire explain, which every binary has.
+func (t *demoText) addOwn(out io.Writer) error {
+	count := &lineCounter{w: out}
+	for _, e := range explain.All() {
+		if _, err := fmt.Fprintf(count, "%s %s\n%s\n%s\n", e.ID, e.Name, e.Cause, e.Remedy); err != nil {
+			return err
+		}
+	}
+	t.named, t.lines, t.bytes = "Tidewire's own help", count.lines, count.bytes
 	return nil
 }
 
