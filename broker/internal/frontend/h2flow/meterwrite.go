@@ -3,6 +3,7 @@ package h2flow
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -27,6 +28,18 @@ var leastUpdate = []byte{0, 0, 0, 1}
 // windowSetting encodes SETTINGS_INITIAL_WINDOW_SIZE.
 func windowSetting(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{0, 4}, size) }
 
+// withOwnWindow returns gRPC's first write with streamWindow in its SETTINGS. They depend only on the build, so no client
+// can cause the panic. With gRPC's window, clients could send past the memory budgets.
+func withOwnWindow(first []byte) []byte {
+	if theirs := windowSetting(GRPCWindow); len(first) > headerBytes {
+		length, kind, _, _ := parseHeader(first)
+		if kind == frameSettings && bytes.Contains(first[:min(len(first), headerBytes+length)], theirs) {
+			return bytes.Replace(first, theirs, windowSetting(streamWindow), 1)
+		}
+	}
+	panic(fmt.Sprintf("h2flow: the first write of gRPC has no SETTINGS with the window %d: %.64x", GRPCWindow, first))
+}
+
 // Write sends the frames of gRPC, with the flow control of window in place of its own.
 func (m *Meter) Write(b []byte) (int, error) {
 	o := &m.out
@@ -35,7 +48,7 @@ func (m *Meter) Write(b []byte) (int, error) {
 	size := len(b)
 	if m.greeted.Load() == nil { // the first write has the SETTINGS
 		m.greeted.Store(new(time.Now()))
-		b = bytes.Replace(b, windowSetting(GRPCWindow), windowSetting(streamWindow), 1)
+		b = withOwnWindow(b)
 	}
 	gap := -1 // the last position between two frames
 	for at := 0; at < len(b); {

@@ -29,6 +29,7 @@ func meteredCall(budgets *memory.Memory) (*taped, *Meter, *window) {
 	conn := new(taped)
 	m := NewMeter(conn, budgets)
 	m.opening, m.inLeft = 1, 0
+	m.greeted.Store(new(time.Now()))
 	c, _ := m.Begin("", nil) // the first calls are free
 	return conn, m, &c.window
 }
@@ -112,4 +113,22 @@ func FuzzWindow(f *testing.F) {
 			t.Errorf("got %d bytes and a request at [%d, %d), want %d and [%d, %d)", w.arrived, w.start, w.end, len(data), start, end)
 		}
 	})
+}
+
+func TestFirstWriteNeedsSettings(t *testing.T) {
+	write := func(first []byte) (sent []byte, refusal any) {
+		defer func() { refusal = recover() }()
+		conn := new(taped)
+		_, _ = NewMeter(conn, memory.New(math.MaxInt64)).Write(first)
+		return conn.out.Bytes(), nil
+	}
+	theirs, want := frameOfCall(frameSettings, 0, windowSetting(GRPCWindow)...), frameOfCall(frameSettings, 0, windowSetting(streamWindow)...)
+	if got, refusal := write(theirs); !bytes.Equal(got, want) {
+		t.Errorf("got %x and %v, want %x", got, refusal, want)
+	}
+	for _, first := range [][]byte{theirs[:headerBytes], want, frameOfCall(frameData, 0, windowSetting(GRPCWindow)...)} {
+		if _, refusal := write(first); refusal == nil {
+			t.Errorf("%x is sent", first)
+		}
+	}
 }
