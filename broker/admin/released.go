@@ -58,9 +58,6 @@ const (
 // RedriveSuffix ends the name of the queue that remembers which dead letters were published again.
 const RedriveSuffix = api.RedriveSuffix
 
-// MembersPaused is ConsumerState.Stalled if the clients have paused the partition.
-const MembersPaused = api.MembersPaused
-
 // Errors of a node that lacks certificates or the key of its CA.
 var (
 	ErrNoCA           = api.ErrNoCA
