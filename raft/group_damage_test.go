@@ -389,11 +389,13 @@ func TestAReplicaWithATornLogDoesNotOutvoteTheOthers(t *testing.T) {
 	nodes["2.1"].damage(batch(7, 1, 500), batch(7, 1, 500))
 	g.net.isolate("3.1", false)
 	var asked atomic.Int32
+	g.net.mu.Lock()
 	g.net.passed = func(from, to ServerID, request any) {
 		if _, ok := request.(*hraft.RequestPreVoteRequest); ok && from == "3.1" && to == "2.1" {
 			asked.Add(1)
 		}
 	}
+	g.net.mu.Unlock()
 	for _, id := range []ServerID{"2.1", "3.1"} {
 		nodes[id].open()
 		g.start(id, nodes[id])

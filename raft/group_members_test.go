@@ -16,7 +16,7 @@ type testGroups struct {
 }
 
 func newTestGroups(tb testing.TB) *testGroups {
-	return &testGroups{tb: tb, net: newNetwork(), nodes: make(map[ServerID]*testNode), groups: make(map[ServerID]*Group)}
+	return &testGroups{tb: tb, net: newNetwork(tb), nodes: make(map[ServerID]*testNode), groups: make(map[ServerID]*Group)}
 }
 
 func (c *testGroups) start(id ServerID, change ...func(*GroupConfig)) *Group {
@@ -237,7 +237,7 @@ func TestAGroupGrowsWithDamageInItsLog(t *testing.T) {
 	killed := c.nodes["1.1"].copyKilled()
 	killed.damage([]byte("the second command"), []byte("the second command"))
 	killed.open()
-	g, m, err := killed.startGroup(func(cfg *GroupConfig) { cfg.Peers = newNetwork().peers("1.1") })
+	g, m, err := killed.startGroup(func(cfg *GroupConfig) { cfg.Peers = newNetwork(t).peers("1.1") })
 	must(t, err)
 	defer g.Stop()
 	wait(t, g.Leading(), "leadership")

@@ -3,33 +3,93 @@ package raft
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	hraft "github.com/hashicorp/raft"
-
+	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// network passes requests between the groups of one process. It can lose the messages from one server to another.
+// network connects the Muxes of one process by pipes. Each server has one group. The network can cut the connections of
+// a server, and can watch, lose and repeat the requests that a Mux gives to its group.
 type network struct {
-	mu      sync.Mutex
-	groups  map[ServerID]*Group
-	lost    map[[2]ServerID]bool // from, to
-	passed  func(from, to ServerID, request any)
-	repeats bool           // some requests arrive a second time, late
-	late    sync.WaitGroup // the deliveries of repeated requests
+	tb testing.TB
+
+	mu       sync.Mutex
+	muxes    map[ServerID]*Mux
+	groups   map[ServerID]*Group
+	pipes    map[ServerID][]net.Conn // by either end
+	isolated map[ServerID]bool
+	lost     map[[2]ServerID]bool // from, to
+	passed   func(from, to ServerID, request any)
+	repeats  bool           // some requests arrive a second time, late
+	late     sync.WaitGroup // the deliveries of repeated requests
 }
 
 var errLost = errors.New("lost on the way")
 
-func newNetwork() *network {
-	return &network{groups: make(map[ServerID]*Group), lost: make(map[[2]ServerID]bool)}
+func newNetwork(tb testing.TB) *network {
+	n := &network{
+		tb: tb, muxes: map[ServerID]*Mux{}, groups: map[ServerID]*Group{},
+		pipes: map[ServerID][]net.Conn{}, isolated: map[ServerID]bool{}, lost: map[[2]ServerID]bool{},
+	}
+	tb.Cleanup(func() {
+		for _, m := range n.muxes {
+			m.Close()
+		}
+	})
+	return n
+}
+
+// peers returns the Mux of a server. The first call starts and connects it.
+func (n *network) peers(id ServerID) *Mux {
+	defer n.awaitLinks()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.muxes[id] == nil {
+		n.muxes[id] = &Mux{mux.New(mux.Config{
+			Self:  id,
+			Dial:  func(_ context.Context, to ServerID) (net.Conn, error) { return n.dial(id, to) },
+			Group: func(uint64) rpc.Replica { return n.replica(id) },
+		})}
+	}
+	return n.muxes[id]
+}
+
+func (n *network) dial(from, to ServerID) (net.Conn, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.isolated[from] || n.isolated[to] {
+		return nil, errLost
+	}
+	ours, theirs := net.Pipe()
+	n.pipes[from], n.pipes[to] = append(n.pipes[from], ours), append(n.pipes[to], theirs)
+	go n.muxes[to].Serve(theirs, from)
+	return ours, nil
+}
+
+// awaitLinks waits until the links of isolated servers are down, and all others are up.
+func (n *network) awaitLinks() {
+	eventually(n.tb, "the links", func() bool {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		settled := true
+		for from, m := range n.muxes {
+			for to := range n.muxes {
+				if to != from {
+					m.Connect(to)
+					down, cut := m.transport().Lane(1, to) == nil, n.isolated[from] || n.isolated[to]
+					settled = settled && down == cut
+				}
+			}
+		}
+		return settled
+	})
 }
 
 // join makes g reachable. It replaces an earlier group of that server.
@@ -39,124 +99,80 @@ func (n *network) join(id ServerID, g *Group) {
 	n.groups[id] = g
 }
 
-// lose starts or stops losing the requests and answers from one server to another.
+// lose starts or stops losing the requests and answers from one server to another. The connections stay, so that
+// requests in the other direction still take effect.
 func (n *network) lose(from, to ServerID, lost bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lost[[2]ServerID{from, to}] = lost
 }
 
+func (n *network) loses(from, to ServerID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.lost[[2]ServerID{from, to}]
+}
+
 // isolate disconnects a server from all others in both directions, or reconnects it.
 func (n *network) isolate(id ServerID, cut bool) {
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	for other := range n.groups {
-		n.lost[[2]ServerID{id, other}], n.lost[[2]ServerID{other, id}] = cut, cut
-	}
-}
-
-func (n *network) way(from, to ServerID) (*Group, func(from, to ServerID, request any), bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.groups[to], n.passed, !n.lost[[2]ServerID{from, to}]
-}
-
-// repeated decides whether a request arrives twice.
-func (n *network) repeated() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.repeats && rand.IntN(4) == 0
-}
-
-// peers returns the Peers of one server.
-func (n *network) peers(id ServerID) Peers { return port{network: n, from: id} }
-
-type port struct {
-	NoPeers
-	*network
-	from ServerID
-}
-
-func (p port) CallContext(ctx context.Context, _ uint64, to ServerID, request, response any, body io.Reader) error {
-	g, passed, ok := p.way(p.from, to)
-	if g == nil || !ok {
-		return rpc.NewPeerError(0, to, ErrNoPeer)
-	}
-	if passed != nil {
-		passed(p.from, to, request)
-	}
-	var snapshot []byte
-	if body != nil {
-		var err error
-		if snapshot, err = io.ReadAll(body); err != nil {
-			return err
+	if n.isolated[id] = cut; cut {
+		for _, pipe := range n.pipes[id] {
+			pipe.Close()
 		}
 	}
-	if p.repeated() {
-		again := received(request)
-		p.late.Go(func() {
+	n.mu.Unlock()
+	n.awaitLinks()
+}
+
+func (n *network) replica(id ServerID) rpc.Replica {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if g := n.groups[id]; g != nil {
+		return tappedGroup{servedGroup{g}, n, n.passed}
+	}
+	return absentGroup{}
+}
+
+// absentGroup gives the answer of a Mux that lacks the group, without first waiting a second for it.
+type absentGroup struct{}
+
+func (absentGroup) Serve(context.Context, any, []byte) (any, error)          { return nil, ErrNoPeer }
+func (absentGroup) BeginRest(context.Context, *rpc.RestRequest, func()) bool { return false }
+
+// repeat may deliver a request a second time.
+func (n *network) repeat(g *Group, request any, body []byte) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.repeats && n.groups[g.cfg.Server] == g && rand.IntN(4) == 0 {
+		n.late.Go(func() {
 			time.Sleep(time.Duration(rand.IntN(300)) * time.Millisecond)
-			_, _ = g.Serve(context.Background(), again, snapshot)
+			_, _ = g.Serve(context.Background(), request, body)
 		})
 	}
-	type answer struct {
-		response any
-		err      error
-	}
-	done := make(chan answer, 1)
-	go func() {
-		r, err := g.Serve(ctx, received(request), snapshot)
-		done <- answer{r, err}
-	}()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case a := <-done:
-		if _, _, ok := p.way(to, p.from); !ok {
-			return errLost
-		}
-		if a.err != nil {
-			return a.err
-		}
-		switch r := response.(type) {
-		case *hraft.AppendEntriesResponse:
-			*r = *a.response.(*hraft.AppendEntriesResponse)
-		case *hraft.RequestVoteResponse:
-			*r = *a.response.(*hraft.RequestVoteResponse)
-		case *hraft.RequestPreVoteResponse:
-			*r = *a.response.(*hraft.RequestPreVoteResponse)
-		case *hraft.TimeoutNowResponse:
-			*r = *a.response.(*hraft.TimeoutNowResponse)
-		case *hraft.InstallSnapshotResponse:
-			*r = *a.response.(*hraft.InstallSnapshotResponse)
-		case *ConfirmResponse:
-			*r = *a.response.(*ConfirmResponse)
-		case *RecordsResponse:
-			*r = *a.response.(*RecordsResponse)
-		case *EntriesResponse:
-			*r = *a.response.(*EntriesResponse)
-		case *rpc.SurveyResponse:
-			return rpc.DecodeResponse(rpc.KindSurvey, rpc.EncodeResponse(a.response), r)
-		case *rpc.LedResponse:
-			return rpc.DecodeResponse(rpc.KindLed, rpc.EncodeResponse(a.response), r)
-		case *ForwardResponse:
-		}
-		return nil
-	}
 }
 
-// received copies the parts of a request that either side might change, as a real network does.
-func received(request any) any {
-	r, ok := request.(*hraft.AppendEntriesRequest)
-	if !ok {
-		return request
+// tappedGroup stands between a Mux and its group.
+type tappedGroup struct {
+	servedGroup
+	net    *network
+	passed func(from, to ServerID, request any)
+}
+
+func (g tappedGroup) Serve(ctx context.Context, request any, body []byte) (any, error) {
+	from, to := rpc.SenderOf(ctx), g.cfg.Server
+	if g.net.loses(from, to) {
+		return nil, ErrNoPeer
 	}
-	c := *r
-	c.Entries = nil
-	for _, e := range r.Entries {
-		c.Entries = append(c.Entries, &hraft.Log{Index: e.Index, Term: e.Term, Type: e.Type, Data: append([]byte(nil), e.Data...)})
+	if g.passed != nil {
+		g.passed(from, to, request)
 	}
-	return &c
+	response, err := g.Group.Serve(ctx, request, body)
+	g.net.repeat(g.Group, request, body)
+	if g.net.loses(to, from) {
+		return nil, ErrUnknownOutcome
+	}
+	return response, err
 }
 
 // trio is a partition with three voters, each on a node of its own.
@@ -172,7 +188,7 @@ var trioIDs = []ServerID{"1.1", "2.1", "3.1"}
 // newTrio starts three voters with short timeouts. 1.1 starts the first election.
 func newTrio(tb testing.TB, change func(ServerID, *PartitionConfig), logs ...func(*storage.Config)) *trio {
 	tb.Helper()
-	t := &trio{tb: tb, net: newNetwork(), replicas: make(map[ServerID]*testPartition), change: change}
+	t := &trio{tb: tb, net: newNetwork(tb), replicas: make(map[ServerID]*testPartition), change: change}
 	for _, id := range []ServerID{"3.1", "2.1", "1.1"} { // the first voter starts last, when the others are there
 		n := newNode(tb)
 		n.config = func(c *storage.Config) {
