@@ -40,7 +40,6 @@ const (
 const (
 	AppendHeadBytes  = 8 + 8 + 8 + 8 + 4
 	AppendEntryBytes = 8 + 1 + 4
-	installHeadBytes = 8 + 8 + 8 + 8 + 4
 
 	// MaxAppendEntries is the largest number of entries in one append. It is the upper limit of GroupConfig.MaxAppendEntries.
 	MaxAppendEntries = 1024
