@@ -4,7 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unsafe"
+
+	"github.com/tidewire/tidewire/internal/testenv"
 )
 
 // Nodes judge each other by time.Since(Link.Heard), which follows the wall clock unless Heard has a monotonic reading.
@@ -21,23 +22,12 @@ func TestHeardIsMonotonic(t *testing.T) {
 	}
 }
 
-// stepped returns at as a wall clock that is wrong by that many seconds would have shown it. Package time cannot
-// change the wall reading alone. It keeps the seconds in the first word of a Time, above 30 bits of nanoseconds.
-func stepped(t *testing.T, at time.Time, seconds int64) time.Time {
-	wrong := at
-	*(*int64)(unsafe.Pointer(&wrong)) += seconds << 30
-	if wrong.Unix()-at.Unix() != seconds || !wrong.Equal(at) {
-		t.Fatalf("the layout of time.Time has changed: %v became %v", at, wrong)
-	}
-	return wrong
-}
-
 func TestSilenceIgnoresAStepOfTheWallClock(t *testing.T) {
 	const day = 24 * 60 * 60
 	for _, step := range []int64{-day, day} {
 		c, before := &muxConn{peer: newPeerActivity()}, time.Now()
 		c.arrived()
-		c.peer.clock.zero = stepped(t, c.peer.clock.zero, step)
+		c.peer.clock.zero = testenv.Stepped(t, c.peer.clock.zero, step)
 		if silence := c.silence(); silence < 0 || silence > time.Since(before) {
 			t.Errorf("after a step of %d s, the silence is %v", step, silence)
 		}

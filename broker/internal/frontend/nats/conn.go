@@ -63,8 +63,8 @@ type conn struct {
 
 	connected atomic.Bool  // the client has sent CONNECT, and may go on
 	headers   atomic.Bool  // it can read messages with headers
-	heard     atomic.Int64 // when it last sent something, Unix ns
-	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
+	heard     atomic.Int64 // when it last sent something, by ageAt
+	partial   atomic.Int64 // since when an operation has been arriving, by ageAt; 0: none is
 	pinged    atomic.Bool  // the client owes a PONG
 
 	enrolled    atomic.Bool // client is set
@@ -91,7 +91,6 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.Batch) { c.refund(b.Charged, b.ChargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
-	c.heard.Store(c.since.UnixNano())
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
 	return c
 }
@@ -117,7 +116,7 @@ func (c *conn) read() {
 			return
 		}
 		now := time.Now()
-		c.heard.Store(now.UnixNano())
+		c.heard.Store(c.ageAt(now))
 		have += n
 		if filled = have == len(buf); have < need {
 			continue
@@ -141,7 +140,7 @@ func (c *conn) read() {
 		case have == 0:
 			c.partial.Store(0)
 		case used > 0 || c.partial.Load() == 0:
-			c.partial.Store(now.UnixNano())
+			c.partial.Store(c.ageAt(now))
 		}
 	}
 }
@@ -402,9 +401,14 @@ func (c *conn) recheck() {
 // hangUpSoon ends the connection after the last line.
 func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
 
+// ageAt returns the age of the connection in nanoseconds, at least 1. A step of the wall clock does not change it.
+func (c *conn) ageAt(t time.Time) int64 { return max(int64(t.Sub(c.since)), 1) }
+
+func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.Load())) }
+
 // look closes the connection if the client does not do its part. It is called from time to time.
 func (c *conn) look(now time.Time, l *Limits) {
-	since := func(ns int64) time.Duration { return now.Sub(time.Unix(0, ns)) }
+	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
 	partial, silent := c.partial.Load(), since(c.heard.Load())
 	if c.out.Lags(now) {
 		c.readsSlowly(diagnose.ReaderLags, "")

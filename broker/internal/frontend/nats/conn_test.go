@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/testenv"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -331,4 +332,14 @@ func TestConnectionForgetsPurgedStreams(t *testing.T) {
 	if c.target([]byte("a")); len(c.capturing.linked) > 0 {
 		t.Error("the connection remembers a stream that the catalog does not have")
 	}
+}
+
+func TestStepOfTheWallClockIsNoSilence(t *testing.T) {
+	s := serve(t, &fakeNode{most: 256 << 10})
+	c := talk(t, s)
+	c.say("CONNECT {\"verbose\":false}\r\nPING\r\n")
+	c.expect("PONG")
+	s.all()[0].look(testenv.Stepped(t, time.Now(), 24*60*60), &Limits{Idle: time.Hour, Slow: time.Hour})
+	c.say("PING\r\n")
+	c.expect("PONG")
 }

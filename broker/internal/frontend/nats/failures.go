@@ -52,7 +52,7 @@ func (c *conn) countEnd(err error) {
 	}
 	c.mu.Unlock()
 	if subscribes && errors.Is(err, io.EOF) {
-		c.server.failures.CutIfOld(&c.identity, time.Unix(0, c.heard.Load()),
+		c.server.failures.CutIfOld(&c.identity, c.lastHeard(),
 			fmt.Sprintf("The NATS subscriber %q was idle when its connection closed, and misses messages until it reconnects.", c.client.Name()))
 	}
 	c.server.failures.ClientEnded(&c.identity, c.since, err)

@@ -57,7 +57,7 @@ func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c
 // notSilent passes on what waits for other nodes, and keeps the node from taking its own pause for one of the client.
 func (c *conn) notSilent() {
 	c.flushLinks()
-	c.heard.Store(time.Now().UnixNano())
+	c.heard.Store(c.ageAt(time.Now()))
 }
 
 // reserveConsumer returns an error unless the client's quotas have room for a consumer; see engine.Caller.Reserve.

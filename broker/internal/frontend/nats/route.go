@@ -118,7 +118,7 @@ func (r *route) pong() {
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.
 func (c *conn) lookAtRoute(now time.Time) {
-	if now.Sub(time.Unix(0, c.heard.Load())) > routeSilence || c.out.Stuck(now, routeSilence) {
+	if now.Sub(c.lastHeard()) > routeSilence || c.out.Stuck(now, routeSilence) {
 		c.drop(ClosedIdle, "the other node does not answer")
 		return
 	}
