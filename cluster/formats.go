@@ -78,6 +78,28 @@ const (
 	FormatStarts = 20 // the time at which a consumer starts
 )
 
+// FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
+const FormatKnownLosses = 16
+
+// formatMoves is the newest format of the first version with which moves are safe. In older versions, a replica that
+// returns to a node can elect a second leader, or follow one that was removed.
+const formatMoves = 16
+
+// formatDown is the format since which a command can name nodes that are down.
+const formatDown = 9
+
+// FormatTiering is the format since which nodes know streams whose old records are in an object store.
+const FormatTiering = 8
+
+// The range of CatalogConfig.MaxFormat.
+const (
+	LeastMaxFormat = 8
+	NewestFormat   = commandFormat
+)
+
+// releases are the earlier builds of the changelog, newest first, with the newest format that each reads.
+var releases = []Release{{"c5d472e", 14}, {"eb67400", LeastMaxFormat}}
+
 // format returns the lowest format that can express the command.
 func (c *command) format() int {
 	format := max(opFormat[c.Op], c.uses)

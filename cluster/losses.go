@@ -9,9 +9,6 @@ import (
 	"github.com/tidewire/tidewire/internal/offsets"
 )
 
-// FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
-const FormatKnownLosses = 16
-
 // LossCause says how records were lost.
 type LossCause string
 

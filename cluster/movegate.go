@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// formatMoves is the newest format of the first version with which moves are safe. In older versions, a replica that
-// returns to a node can elect a second leader, or follow one that was removed.
-const formatMoves = 16
-
 // TooOldForMoves returns the nodes whose version keeps moves from adding replicas, sorted by id.
 //
 // A node that is being removed does not count, because it gets no replicas. Nor does the replacement of a lost disk

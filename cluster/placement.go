@@ -12,9 +12,6 @@ import (
 // DefaultReplicas is the number of replicas of a stream that asks for none, if the cluster has that many nodes.
 const DefaultReplicas = 3
 
-// formatDown is the format since which a command can name nodes that are down.
-const formatDown = 9
-
 // Partition says where the replicas of one partition are, and where they shall be.
 type Partition struct {
 	Group uint64 `json:"group"` // the Raft group, which also names the directory; never reused

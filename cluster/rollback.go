@@ -10,15 +10,6 @@ import (
 // A node with CatalogConfig.MaxFormat announces that format as the newest that it reads. So all nodes, of any version,
 // hold newer formats back as they do for an old node, also while that node is down.
 
-// The range of CatalogConfig.MaxFormat.
-const (
-	LeastMaxFormat = 8
-	NewestFormat   = commandFormat
-)
-
-// releases are the earlier builds of the changelog, newest first, with the newest format that each reads.
-var releases = []Release{{"c5d472e", 14}, {"eb67400", LeastMaxFormat}}
-
 // Release is an earlier build of Tidewire.
 type Release struct {
 	Name   string

@@ -2,9 +2,6 @@ package cluster
 
 import "time"
 
-// FormatTiering is the format since which nodes know streams whose old records are in an object store.
-const FormatTiering = 8
-
 // Tiering says which records of a stream move from the disks of the nodes to the object store. A record moves if any of the limits lets it.
 // Without limits no more records move, but those that have moved stay there. So a stream that once had a Tiering always has one.
 type Tiering struct {
