@@ -66,6 +66,8 @@ type CatalogConfig struct {
 	// AccessChanged is called after State.Access has changed, and before the caller that changed it gets its answer. It too runs on the
 	// state machine's goroutine and must not block.
 	AccessChanged func()
+	// Upgraded is called once, on the state machine's goroutine, before State first shows FormatUpgrade.
+	Upgraded func()
 }
 
 // Catalog is this node's replica of the catalog. Its methods are safe for concurrent use.
@@ -115,6 +117,9 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	c.machine.nodesChanged = c.notifyNodesChanged
 	if cfg.AccessChanged != nil {
 		c.machine.accessChanged = cfg.AccessChanged
+	}
+	if cfg.Upgraded != nil {
+		c.machine.upgraded = cfg.Upgraded
 	}
 	group, err := raft.StartGroup(raft.GroupConfig{
 		ID: CatalogGroup, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Peers: cfg.Peers, Join: cfg.Join, Full: cfg.Full,

@@ -24,13 +24,13 @@ import (
 //   - 11: quotas, revoked certificates; what is listed below
 //   - 12: the autopilot, new partitions that are spread over zones
 //   - 13: streams that remember ids for longer; what is listed below
-//   - 14 to 20: what is listed below
+//   - 14 to 21: what is listed below
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
-// express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
-// commands.
+// express it, and a change is refused while a node does not read its format (State.writable). A state has the highest format of its
+// commands. Formats up to 20 begin with their first use. Later ones begin only with Catalog.Upgrade.
 const (
-	commandFormat = 20 // the newest
+	commandFormat = 21 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
@@ -76,6 +76,8 @@ const (
 	FormatPauses = 19 // paused consumers
 
 	FormatStarts = 20 // the time at which a consumer starts
+
+	FormatUpgrade = 21 // all that is new after version 0.2.0
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -98,7 +100,7 @@ const (
 )
 
 // releases are the earlier builds of the changelog, newest first, with the newest format that each reads.
-var releases = []Release{{"c5d472e", 14}, {"eb67400", LeastMaxFormat}}
+var releases = []Release{{"0.2.0", 20}, {"c5d472e", 14}, {"eb67400", LeastMaxFormat}}
 
 // format returns the lowest format that can express the command.
 func (c *command) format() int {
@@ -142,13 +144,13 @@ func (c *command) format() int {
 	return format
 }
 
-// AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade, or
-// the setting that holds the format back. It is cheap once the cluster uses the format (Catalog.Use).
+// AllRead returns nil if the cluster may use the given format. Otherwise its *NodeError, with ErrUnsupported, names the node to
+// upgrade, the setting to remove or the command to run. It is cheap once the cluster uses the format (Catalog.Use).
 func (s *State) AllRead(format int) error {
-	if s.Uses(format) {
+	if format <= s.Format {
 		return nil
 	}
-	return s.readable(format)
+	return s.writable(format)
 }
 
 // Reads returns an error, as AllRead does, if the node at this address does not read the format.
@@ -160,18 +162,55 @@ func (s *State) Reads(address string, format int) error {
 }
 
 // Uses reports whether the cluster uses the format already. Nodes that cannot read it can then neither join nor return.
-func (s *State) Uses(format int) bool { return format <= s.Format }
+//
+// Catalog.Upgrade is no use of the earlier formats. So a node can still skip the work for a feature that nobody has used:
+// without FormatPauses, a new consumer need not wait for a stream that is down, to learn whether it is paused there.
+func (s *State) Uses(format int) bool {
+	if format < FormatUpgrade && s.Format >= FormatUpgrade {
+		return format <= s.EarlierFormat
+	}
+	return format <= s.Format
+}
+
+// noteFormat records the format of a command in a state that is not published yet.
+func (s *State) noteFormat(format int) {
+	lower, higher := min(s.Format, format), max(s.Format, format)
+	if s.Format = higher; lower < FormatUpgrade && higher >= FormatUpgrade {
+		s.EarlierFormat = max(s.EarlierFormat, lower)
+	}
+}
+
+// writable is readable, but it also refuses a format that only Catalog.Upgrade may begin.
+func (s *State) writable(format int) error {
+	err := s.readable(format)
+	switch {
+	case format < FormatUpgrade || s.Uses(format):
+		return err
+	case err != nil:
+		return &NodeError{reason: ErrUnsupported, Detail: err.Error() + "; then run `tidewire cluster upgrade`"}
+	}
+	return &NodeError{reason: ErrUnsupported, Detail: fmt.Sprintf(
+		"this needs data format %d: begin it with `tidewire cluster upgrade`, after which no rollback is possible", format)}
+}
+
+// refuseFormat returns an error if the cluster may not store cmd yet.
+func (s *State) refuseFormat(cmd *command) error {
+	if cmd.Op == opUpgrade {
+		return s.readable(cmd.Format)
+	}
+	return s.writable(cmd.Format)
+}
 
 // readable returns an error if some node does not read the given format, or holds it back.
 func (s *State) readable(format int) error {
-	if s.maxFormat != 0 && s.maxFormat < format && !s.Uses(format) { // a lone node is no member
+	if s.maxFormat != 0 && s.maxFormat < format && s.Format < format { // a lone node is no member
 		return heldBack(format, s.maxFormat, "this node")
 	}
 	for _, n := range s.members() {
 		switch {
 		case n.Knows() < format:
 			return n.tooOld()
-		case n.Formats < format && !s.Uses(format):
+		case n.Formats < format && s.Format < format:
 			return heldBack(format, n.Formats, fmt.Sprint("node ", n.ID))
 		}
 	}
@@ -188,13 +227,24 @@ func (n *Node) tooOld() error {
 
 // Use makes the catalog keep out all nodes that cannot read the given format, because the cluster begins to use it.
 //
-// Errors: *NodeError with ErrUnsupported if some node cannot read it; errors of package raft.
+// Errors: those of State.AllRead and of package raft.
 func (c *Catalog) Use(ctx context.Context, format int) error {
 	if c.State().Uses(format) {
 		return nil
 	}
 	// A lease of no ids changes nothing but the format of the state. Every version knows leases.
 	_, err := c.propose(ctx, command{Op: opLease, uses: format})
+	return err
+}
+
+// Upgrade begins NewestFormat, which ends the rollback. It goes by what each node has last announced. It is idempotent.
+//
+// Errors: *NodeError with ErrUnsupported if a node is too old or holds the format back; errors of package raft.
+func (c *Catalog) Upgrade(ctx context.Context, options ...Option) error {
+	if c.State().Uses(NewestFormat) {
+		return nil
+	}
+	_, err := c.propose(ctx, command{Op: opUpgrade, uses: NewestFormat}, options...)
 	return err
 }
 

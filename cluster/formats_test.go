@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -57,5 +58,38 @@ func TestOneOldNode(t *testing.T) {
 	}
 	if err := announce(FormatConsumers); err != nil {
 		t.Errorf("a node of the version before this one: %v", err)
+	}
+}
+
+func TestOnlyUpgradeBeginsItsFormat(t *testing.T) {
+	c, all := newTestCluster(t, 1, nil)
+	m, ctx := all[0], t.Context()
+	for what, err := range map[string]error{
+		"AllRead":    m.State().AllRead(FormatUpgrade),
+		"Use":        m.Use(ctx, FormatUpgrade),
+		"the leader": m.forwarded(ctx, []byte(`{"format":21,"op":"lease-producers"}`)),
+	} {
+		if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "`tidewire cluster upgrade`") {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	err := errors.Join(m.Use(ctx, FormatDelays), m.Upgrade(ctx, CheckOnly()))
+	if s := c.same(all...); err != nil || s.Format != FormatDelays || s.EarlierFormat != 0 || s.Rollback().Allowed != FormatStarts {
+		t.Fatalf("before the upgrade: %+v, %v", s, err)
+	}
+	err = m.Upgrade(ctx)
+	if s := m.State(); err != nil || s.AllRead(FormatUpgrade) != nil || len(s.Rollback().To) > 0 || !s.Uses(FormatDelays) || s.Uses(FormatPauses) {
+		t.Fatalf("after the upgrade: %+v, %v", s, err)
+	}
+	if err := m.Use(ctx, FormatPauses); err != nil {
+		t.Fatal(err)
+	}
+
+	snapshot, err := json.Marshal(m.State())
+	restored, calls := newMachine(nil, nil), 0
+	restored.upgraded = func() { calls++ }
+	err = errors.Join(err, restored.Restore(snapshot), restored.Restore(snapshot))
+	if s := restored.state.Load(); err != nil || calls != 1 || !s.Uses(FormatUpgrade) || !s.Uses(FormatPauses) || s.Uses(FormatStarts) {
+		t.Errorf("from a snapshot, with %d calls of upgraded: %+v, %v", calls, s, err)
 	}
 }

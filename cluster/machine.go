@@ -53,6 +53,8 @@ const (
 	opDismissLoss     op = "dismiss-loss"
 
 	opKafkaGroups op = "store-kafka-groups"
+
+	opUpgrade op = "upgrade"
 )
 
 // opFormat is the format that introduced each operation.
@@ -61,7 +63,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
-	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka}
+	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -159,12 +161,13 @@ type machine struct {
 	changed       func(*Stream, bool)
 	nodesChanged  func()
 	accessChanged func()
+	upgraded      func()
 	fatal         func(error)
 	broken        error // why a command could not be applied; no later command is applied
 }
 
 func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
-	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, fatal: fatal}
+	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, upgraded: func() {}, fatal: fatal}
 	if changed == nil {
 		m.changed = func(*Stream, bool) {}
 	}
@@ -194,10 +197,11 @@ func (m *machine) Apply(e storage.Entry) any {
 	}
 	next, r := step(m.current, &cmd)
 	if next != m.current {
-		next.Format, next.Index = max(m.current.Format, cmd.Format), e.Index
+		next.Index = e.Index
+		next.noteFormat(cmd.Format)
 		m.current = next
 		if before := m.state.Load(); next.Index > before.Index {
-			m.state.Store(next)
+			m.publish(next)
 			if next.Access != before.Access {
 				m.accessChanged()
 			}
@@ -211,6 +215,14 @@ func (m *machine) Apply(e storage.Entry) any {
 	}
 	m.proposals.answer(cmd.Proposal, r)
 	return r
+}
+
+// publish makes s the state that readers see.
+func (m *machine) publish(s *State) {
+	if s.Uses(FormatUpgrade) && !m.state.Load().Uses(FormatUpgrade) {
+		m.upgraded()
+	}
+	m.state.Store(s)
 }
 
 // decode decodes the command in e. It refuses a damaged entry and one that this version does not know.
@@ -249,6 +261,8 @@ func step(s *State, cmd *command) (*State, result) {
 		next := *s
 		next.NextProducer += cmd.Count
 		return &next, result{first: s.NextProducer}
+	case opUpgrade: // Apply gives the copy the format of the command
+		return new(*s), result{}
 	case opRemoved:
 		return s.dataRemoved(cmd.ID, cmd.Node), result{}
 	case opKafkaGroups:
@@ -338,7 +352,7 @@ func (m *machine) Restore(data []byte) error {
 	}
 	m.current = s
 	if before := m.state.Load(); s.Index >= before.Index {
-		m.state.Store(s)
+		m.publish(s)
 		m.notifyChanges(before, s)
 	}
 	m.proposals.answerAll(result{err: fmt.Errorf("%w: this node received a snapshot, which may include the change", raft.ErrUnknownOutcome)})

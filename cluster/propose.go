@@ -77,7 +77,7 @@ const repeatPause = 50 * time.Millisecond
 // repeatable reports whether the command may be applied twice, because the second time changes nothing that matters.
 func (c *command) repeatable() bool {
 	switch c.Op {
-	case opLease, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
+	case opLease, opUpgrade, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
 		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot: // after opMoveReplicas, the next plan decides
 		return true
 	}
@@ -100,7 +100,7 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 		c.State().guide(&cmd, down, full)
 	}
 	cmd.Format = cmd.format()
-	if err := c.State().readable(cmd.Format); err != nil {
+	if err := c.State().refuseFormat(&cmd); err != nil {
 		return result{}, err
 	}
 	if err := c.refuseMoves(&cmd); err != nil {
@@ -197,7 +197,7 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 		return fmt.Errorf("%w: node %s leads the catalog and does not know command %q of format %d: upgrade that node first",
 			raft.ErrRefused, c.cfg.Server, cmd.Op, cmd.Format)
 	}
-	if err := c.State().readable(cmd.Format); err != nil {
+	if err := c.State().refuseFormat(&cmd); err != nil {
 		return fmt.Errorf("%w: %w", raft.ErrRefused, err)
 	}
 	if err := c.refuseMoves(&cmd); err != nil {

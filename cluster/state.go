@@ -32,6 +32,9 @@ type State struct {
 	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it. Since format 18.
 	KafkaGroups map[string][]byte `json:"kafka_groups,omitempty"`
 
+	// EarlierFormat is what Format would be without the commands of FormatUpgrade and later; see Uses. Since format 21.
+	EarlierFormat int `json:"earlier_format,omitempty"`
+
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams

@@ -59,7 +59,7 @@ func TestDelay(t *testing.T) {
 // The node refuses a delay that it cannot keep. The records that were published at the same time are stored.
 func TestDelayRefused(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 2)
+	nodes := StartUpgradedCluster(t, 2)
 	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Retention: wire.Retention{MaxAge: time.Hour}})
 	j := connectJobs(t, nodes[0])
 	header := func(value string) []client.Header {

@@ -13,24 +13,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-const (
-	// walIdentityFormat is the format of IdentityFile while the directory has a WAL. Builds without a WAL refuse it.
-	walIdentityFormat = 2
-	// walRetry is how long the node waits after the WAL could not be started.
-	walRetry = time.Minute
-)
+// walRetry is how long the node waits after the WAL could not be started.
+const walRetry = time.Minute
 
 // markWAL implements storage.WALConfig.Mark.
 func (d *Dir) markWAL(wal uint32) error {
-	id, err := d.readIdentity()
-	if err != nil || wal == 0 && id.Format == IdentityFormat {
-		return err
-	}
-	if id.Format, id.WAL = IdentityFormat, wal; wal != 0 {
-		id.Format = walIdentityFormat
-	}
-	_, err = d.writeIdentity(id)
-	return err
+	return d.editIdentity(func(id *env.Identity) {
+		if id.WAL = wal; wal != 0 {
+			id.Format = max(id.Format, walIdentityFormat)
+		} else if id.Format == walIdentityFormat {
+			id.Format = IdentityFormat
+		}
+	})
 }
 
 // ReplayWAL is storage.ReplayWAL for this directory.

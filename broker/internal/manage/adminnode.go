@@ -68,6 +68,10 @@ func (a *adminNode) Removals(ctx context.Context, st *cluster.Stream) (uint64, e
 	return a.manager.engine.Jobs().Removals(ctx, st)
 }
 
+func (a *adminNode) Upgrade(ctx context.Context, check bool) (int, error) {
+	return a.manager.peers.Upgrade(ctx, check)
+}
+
 func (a *adminNode) SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (cluster.Mode, error) {
 	return a.manager.placer.SetAutopilot(ctx, mode, check)
 }

@@ -12,7 +12,7 @@ import (
 // While one node is too old, the others write nothing that it cannot read. Clients learn which node to upgrade.
 func TestAnOldNodeHoldsBackNewRecords(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3)
+	nodes := StartUpgradedCluster(t, 3)
 	Announce(t, nodes, cluster.FormatConsumers-1)
 	created := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
 	leader := LeaderOf(t, nodes, created)

@@ -25,6 +25,7 @@ type joinRequest struct {
 	Address string `json:"address,omitempty"` // empty: not known before the node listens
 	Replace uint64 `json:"replace,omitempty"` // the node whose disk was lost
 	Lost    bool   `json:"lost,omitempty"`    // if Address belongs to a node, its disk was lost, and this one replaces it
+	Formats int    `json:"formats,omitempty"` // the newest data format that it reads; versions up to 0.2.0 do not say
 }
 
 // joinAnswer tells the new node its identity.
@@ -100,7 +101,7 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identi
 	if theirs.Cluster == "" {
 		return id, errNoCluster
 	}
-	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != ""}
+	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != "", Formats: cluster.NewestFormat}
 	b, err := json.Marshal(request)
 	if err != nil {
 		return id, err
@@ -129,6 +130,9 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 	b, err := readAuth(c)
 	if err == nil {
 		err = json.Unmarshal(b, &request)
+	}
+	if err == nil {
+		err = ps.refuseOldJoiner(request.Formats)
 	}
 	var member *cluster.Node
 	if err == nil {

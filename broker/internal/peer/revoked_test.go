@@ -76,7 +76,7 @@ func TestRemovalWithoutRevocation(t *testing.T) {
 			t.Parallel()
 			ca := NewCA(t)
 			certs := ca.Node("a")
-			nodes := []*node.Node{StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = certs })}
+			nodes := []*node.Node{StartNode(t, OldDir(t), func(c *env.Config) { c.Certs = certs })}
 			if older {
 				certs = ca.Node("b")
 			}

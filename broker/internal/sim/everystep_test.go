@@ -65,6 +65,9 @@ func (p *crashPoint) interrupt(m *machine, begin func()) {
 	if m.node().Disk.ClockDoubt.Load() || m.node().Disk.CatalogOld.Load() {
 		p.t.Error("the node doubts its clock or its catalog, so retention has stopped")
 	}
+	if !p.upgraded {
+		p.checkUpgraded(true)
+	}
 	if m.node().Catalog.State().NextStream > 1<<32 {
 		p.t.Error("the node has taken its catalog for an older copy, and has skipped ids")
 	}

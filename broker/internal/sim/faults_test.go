@@ -68,6 +68,7 @@ var faults = map[string]func(*trial, *machine){
 	"transfer":  (*trial).transferLeadership,
 	"drain":     (*trial).drain,
 	"autopilot": (*trial).switchAutopilot,
+	"upgrade":   func(r *trial, _ *machine) { r.operate(upgradeCluster) },
 }
 
 // endingFaults end the process of a node.

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/storage/crashfs"
@@ -100,6 +101,11 @@ func (m *machine) start() {
 	p := &process{host: m.w.net.Boot(m.ip, m.disk), cancel: cancel}
 	m.run = p
 	cfg := m.config(p)
+	if m.w.upgraded && len(m.w.machines) == 1 && m.disk.Files().ReadFile(disk.IdentityFile) == nil {
+		d, _, err := disk.OpenDataDir(p.host, cfg.DataDir, func() (env.Identity, error) { return disk.NewCluster(previousFormat), nil })
+		m.w.ok(err, "an old data directory")
+		d.Close()
+	}
 	go func() {
 		defer os.RemoveAll(cfg.DataDir) // the crash has copied it
 		var err error

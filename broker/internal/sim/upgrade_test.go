@@ -62,7 +62,7 @@ func (w *world) saysMovesWait() error {
 }
 
 func TestUpgradeRefusesMoves(t *testing.T) {
-	w := newCluster(t, 4)
+	w := newUpgradedCluster(t, 4)
 	check, first := w.storeRecords(3), w.machines[0]
 	w.machines[1].poseAsOld()
 	catalog := first.node().Catalog
@@ -77,7 +77,7 @@ func TestUpgradeRefusesMoves(t *testing.T) {
 }
 
 func TestUpgradePausesOpenMove(t *testing.T) {
-	w := newCluster(t, 5)
+	w := newUpgradedCluster(t, 5)
 	check, first, old := w.storeRecords(3), w.machines[0], w.machines[4]
 	old.poseAsOld()
 	old.kill()
@@ -101,7 +101,7 @@ func TestUpgradePausesOpenMove(t *testing.T) {
 }
 
 func TestUpgradeRemovesDeadOldNodes(t *testing.T) {
-	w := newCluster(t, 5)
+	w := newUpgradedCluster(t, 5)
 	check, first := w.storeRecords(3), w.machines[0]
 	for _, m := range w.machines[2:4] {
 		m.poseAsOld()
@@ -117,7 +117,7 @@ func TestUpgradeRemovesDeadOldNodes(t *testing.T) {
 }
 
 func TestUpgradeShrinksAwayFromDeadOldNode(t *testing.T) {
-	w := newCluster(t, 3)
+	w := newUpgradedCluster(t, 3)
 	check := w.storeRecords(3)
 	w.machines[2].poseAsOld()
 	w.machines[2].kill()
@@ -133,6 +133,7 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			w, limit := newWorld(t), previousFormat
+			w.upgraded = true
 			w.configure = func(m *machine, cfg *env.Config) {
 				if m.id == nodes {
 					cfg.MaxFormat = limit
@@ -159,14 +160,14 @@ func TestUpgradeHoldsFormatsBack(t *testing.T) {
 				}
 			}
 			w.ok(first.node().Catalog.Use(w.ctx, previousFormat), "use")
-			if r := first.node().Catalog.State().Rollback(); r.Allowed != limit || r.Max != limit || len(r.To) != 1 {
+			if r := first.node().Catalog.State().Rollback(); r.Allowed != limit || r.Max != limit || len(r.To) != 2 {
 				t.Errorf("with the setting: %+v", r)
 			}
 
 			restart(0)
 			w.ok(first.node().Catalog.Use(w.ctx, cluster.FormatAges), "use")
 			restart(previousFormat) // too late for this format
-			if r := first.node().Catalog.State().Rollback(); r.Allowed != cluster.FormatAges || len(r.To) != 0 {
+			if r := first.node().Catalog.State().Rollback(); r.Allowed != cluster.FormatAges || len(r.To) != 1 {
 				t.Errorf("after a newer format: %+v", r)
 			}
 		})

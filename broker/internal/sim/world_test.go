@@ -46,6 +46,7 @@ type world struct {
 	link      Link
 	syncTime  time.Duration
 	configure func(*machine, *env.Config) // changes the settings of each start; may be nil
+	upgraded  bool                        // an older version has begun the cluster
 	shape
 }
 
@@ -67,6 +68,14 @@ func newWorld(t *testing.T) *world {
 // newCluster returns a world with a cluster that is ready.
 func newCluster(t *testing.T, nodes int) *world {
 	w := newWorld(t)
+	w.boot(nodes)
+	return w
+}
+
+// newUpgradedCluster is newCluster for one that does not use cluster.FormatUpgrade.
+func newUpgradedCluster(t *testing.T, nodes int) *world {
+	w := newWorld(t)
+	w.upgraded = true
 	w.boot(nodes)
 	return w
 }

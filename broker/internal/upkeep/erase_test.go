@@ -96,7 +96,7 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 // While one node is too old, nothing is erased, and no record gets a time to live.
 func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3)
+	nodes := StartUpgradedCluster(t, 3)
 	Announce(t, nodes, cluster.FormatErasures-1)
 	created := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
 	leader := LeaderOf(t, nodes, created)

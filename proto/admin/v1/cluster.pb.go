@@ -228,7 +228,7 @@ type DataFormat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The newest format that the cluster has written.
 	Used uint32 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
-	// The newest format that it may write. Old nodes and the setting cluster.max-format limit it.
+	// The newest format that it may write. Old nodes and the setting cluster.max-format limit it. It is at most 20 until UpgradeCluster.
 	Allowed uint32 `protobuf:"varint,2,opt,name=allowed,proto3" json:"allowed,omitempty"`
 	// The lowest cluster.max-format of the nodes. 0 if no node holds formats back.
 	MaxFormat uint32 `protobuf:"varint,3,opt,name=max_format,json=maxFormat,proto3" json:"max_format,omitempty"`

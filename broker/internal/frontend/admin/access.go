@@ -73,6 +73,8 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.AutopilotService/SetAutopilot": auth.ChangeNodes,
 
+	"/tidewire.admin.v1.UpgradeService/UpgradeCluster": auth.ChangeNodes,
+
 	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeClients,
 	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeClients,
 	"/tidewire.admin.v1.ClientService/DisconnectClients": auth.DisconnectClients,

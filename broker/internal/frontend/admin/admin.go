@@ -80,6 +80,8 @@ type Node interface {
 	KafkaStreams(context.Context) (map[string][]uint64, []api.SilentPartition)
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
 	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
+	// Upgrade begins the newest data format, and returns the format before. With check it changes nothing.
+	Upgrade(ctx context.Context, check bool) (before int, err error)
 }
 
 // StreamNode is also part of the released Node of broker/admin, so it cannot change. The methods that change a
@@ -134,6 +136,7 @@ type Server struct {
 	adminv1.UnsafeFindingServiceServer
 	adminv1.UnsafeClientServiceServer
 	adminv1.UnsafeForecastServiceServer
+	adminv1.UnsafeUpgradeServiceServer
 
 	node      Node
 	gate      *calls.Gate
@@ -179,7 +182,7 @@ func New(node Node, gate *calls.Gate, services Services) *Server {
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
 		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
 		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
-		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc} {
+		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc, adminv1.UpgradeService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)

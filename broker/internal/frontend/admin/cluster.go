@@ -92,6 +92,15 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 	return &adminv1.GetClusterResponse{Cluster: out}, nil
 }
 
+// UpgradeCluster implements adminv1.UpgradeServiceServer.
+func (s *Server) UpgradeCluster(ctx context.Context, r *adminv1.UpgradeClusterRequest) (*adminv1.UpgradeClusterResponse, error) {
+	before, err := s.node.Upgrade(ctx, r.ValidateOnly)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.UpgradeClusterResponse{PreviousFormat: uint32(before), Format: cluster.NewestFormat}, nil
+}
+
 func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
 	out := &adminv1.DataFormat{Used: uint32(r.Used), Allowed: uint32(r.Allowed), MaxFormat: uint32(r.Max)}
 	for _, to := range r.To {

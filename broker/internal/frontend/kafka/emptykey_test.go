@@ -54,7 +54,7 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 }
 
 func TestEmptyKeyWaitsForTheUpgrade(t *testing.T) {
-	nodes := nodetest.StartCluster(t, 3, withDoor)
+	nodes := nodetest.StartUpgradedCluster(t, 3, withDoor)
 	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "counts", KeepLatest: 1})
 	nodetest.Announce(t, nodes, cluster.FormatKafka-1)
 	dialRaw(t, nodetest.LeaderOf(t, nodes, st)).refuses("counts", batchOf(keyed("", "1")), kerr.PolicyViolation, "")

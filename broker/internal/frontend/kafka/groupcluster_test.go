@@ -74,7 +74,7 @@ func (r *groupReaders) start() (stop func()) {
 
 func TestGroupsInCluster(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, withDoor)
+	nodes := StartUpgradedCluster(t, 3, withDoor)
 	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "spread", Subjects: []string{"spread"}, Partitions: 3, Replicas: 3})
 	lone := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "lone", Subjects: []string{"lone"}, Partitions: 3, Replicas: 1})
 	// retried asks the coordinator until no election is in the way.

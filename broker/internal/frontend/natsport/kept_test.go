@@ -175,7 +175,7 @@ func TestNATSConsumerForOperator(t *testing.T) {
 // While a node is too old, durable consumers have their settings in the catalog, and what that node would ignore is refused.
 func TestNATSConsumersWithOldNode(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, ServeNATS)
+	nodes := StartUpgradedCluster(t, 3, ServeNATS)
 	Announce(t, nodes, cluster.FormatConsumerNotes-1)
 	st, leader := orders(t, nodes...)
 	w, part := workerAt(t, leader), consume.Of(ReplicaOn(t, leader, st))

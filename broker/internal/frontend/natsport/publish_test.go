@@ -194,7 +194,7 @@ func TestNATSStopUnderLoad(t *testing.T) {
 // A long window needs all nodes. While one is older, such a stream is refused.
 func TestNATSLongWindowWithOlderNode(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 2, ServeNATS)
+	nodes := StartUpgradedCluster(t, 2, ServeNATS)
 	c := ConnectNATS(t, nodes[0], "", nil)
 	c.Expect("PONG")
 	Announce(t, nodes, cluster.FormatIDWindow-1)

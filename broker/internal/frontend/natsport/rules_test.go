@@ -279,7 +279,7 @@ func TestNATSRollupForAllReaders(t *testing.T) {
 // While a node is too old, nothing is removed by its offset, and clients are told. Purges work as erasures.
 func TestNATSRemovalsWithOlderNode(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3, ServeNATS)
+	nodes := StartUpgradedCluster(t, 3, ServeNATS)
 	Announce(t, nodes, cluster.FormatRemovals-1)
 	st := holderAt(t, nodes[0]).create(nodes[0], `"num_replicas":3`)
 	h := holderAt(t, LeaderOf(t, nodes, st))

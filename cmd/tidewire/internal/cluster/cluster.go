@@ -33,7 +33,7 @@ permanently, and spread the work over new ones. The commands work with any node 
 			"  tidewire cluster rebalance             # after nodes have joined",
 	}
 	c.AddCommand(clusterStatusCommand(a), clusterCanStopCommand(a), clusterTransferCommand(a), clusterDrainCommand(a), clusterUndrainCommand(a), clusterRemoveCommand(a),
-		clusterReplaceCommand(a), clusterRebalanceCommand(a), clusterRecoverCommand(a))
+		clusterReplaceCommand(a), clusterRebalanceCommand(a), clusterRecoverCommand(a), clusterUpgradeCommand(a))
 	return c
 }
 

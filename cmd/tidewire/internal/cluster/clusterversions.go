@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -36,8 +37,10 @@ func toDataFormatJSON(f *adminv1.DataFormat) *dataFormatJSON {
 // describeVersions returns the paragraph of cluster status about versions and rollbacks.
 func describeVersions(c *clusterJSON) string {
 	var versions []string
+	var newest uint32
 	nodes := make(map[string][]uint64)
 	for _, n := range c.Nodes {
+		newest = max(newest, n.NewestFormat)
 		version := cmp.Or(n.Version, "not known")
 		if n.NewestFormat != 0 {
 			version += fmt.Sprintf(" (reads format %d)", n.NewestFormat)
@@ -53,26 +56,49 @@ func describeVersions(c *clusterJSON) string {
 		}
 	}
 	text := "\nversion: " + strings.Join(versions, "; ") + "\n"
-	if f := c.DataFormat; f != nil {
-		text += fmt.Sprintf("data format: %d in use, up to %d allowed\nrollback: %s\n", f.Used, f.Allowed, f.rollback())
+	f := c.DataFormat
+	if f == nil {
+		return text
+	}
+	text += fmt.Sprintf("data format: %d in use, up to %d allowed\n", f.Used, f.Allowed)
+	if f.Used < cluster.FormatUpgrade {
+		text += "rollback: " + f.rollback() + "\n"
+	}
+	if newest >= cluster.FormatUpgrade && newest > f.Used {
+		text += fmt.Sprintf("upgrade: `tidewire cluster upgrade` begins data format %d, and ends the rollback\n", newest)
 	}
 	return text
 }
 
+// version names a build for people. The builds of 0.1.0 differ in their formats, and Build has their commits.
+func (r rollbackJSON) version() string {
+	if r.Format <= cluster.FormatCommits {
+		r.Build = "0.1.0"
+	}
+	return fmt.Sprintf("%s (format %d)", r.Build, r.Format)
+}
+
 func (f *dataFormatJSON) rollback() string {
 	const cleanStop = ". It needs a clean stop of each node" // a WAL that runs is not ended by cluster.max-format on another node
-	var all, kept []string
+	var kept, ways, open []string
 	for _, to := range f.RollbackTo {
-		if all = append(all, to.Build); to.Kept {
-			kept = append(kept, to.Build)
+		switch {
+		case to.Kept:
+			kept = append(kept, to.version())
+		case to.Format+1 >= cluster.FormatUpgrade: // only the command ends it
+			ways = append(ways, to.version())
+		default:
+			open = append(open, to.version())
 		}
 	}
+	if len(open) > 0 {
+		ways = append(ways, strings.Join(open, " or ")+" until a newer format is used, which cluster.max-format can prevent")
+	}
 	switch {
-	case len(all) == 0:
-		return "not possible, no earlier build reads this data format"
 	case len(kept) > 0:
 		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d"+cleanStop, strings.Join(kept, " or "), f.MaxFormat)
+	case len(ways) > 0:
+		return "possible to " + strings.Join(ways, "; also to ") + cleanStop
 	}
-	return fmt.Sprintf("possible to %s until a newer format is used; cluster.max-format %d would keep it for %s"+cleanStop,
-		strings.Join(all, " or "), f.RollbackTo[0].Format, all[0])
+	return "not possible, no earlier build reads this data format"
 }

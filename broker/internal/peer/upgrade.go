@@ -1,0 +1,67 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Upgrade begins the newest data format, and returns the format before. With check, it changes nothing.
+//
+// All nodes must answer: the catalog knows only the version with which each last ran, and one that is down may have been
+// rolled back since.
+func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error) {
+	if err := ps.Catalog.Confirm(ctx); err != nil {
+		return 0, err
+	}
+	if before = ps.Catalog.State().Format; before == cluster.NewestFormat {
+		return before, nil
+	}
+	if err := ps.Catalog.Upgrade(ctx, cluster.CheckOnly()); err != nil {
+		return before, err
+	}
+	if silent := ps.notReady(ctx); len(silent) > 0 {
+		return before, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
+			"start it with this version, or remove it with `tidewire cluster remove %[1]d`", slices.Min(silent))}
+	}
+	if check {
+		return before, nil
+	}
+	if err := ps.Catalog.Upgrade(ctx); err != nil {
+		return before, err
+	}
+	ps.Log.Info("the cluster has begun a new data format", zap.Int("format", cluster.NewestFormat))
+	ps.notReady(ctx) // so that the caller can use the format at any node
+	return before, nil
+}
+
+// notReady has all nodes bring their catalogs up to date. It returns those that have not, except nodes that can never return.
+func (ps *Peers) notReady(ctx context.Context) (nodes []uint64) {
+	ctx, cancel := context.WithTimeout(ctx, StatusTime)
+	defer cancel()
+	state := ps.Catalog.State()
+	for r := range AskAll[bool](ctx, ps, ps.Everyone(state)[1:], askReady, nil) {
+		if !r.Reply && !state.GivenUp(r.Node) {
+			nodes = append(nodes, r.Node)
+		}
+	}
+	return nodes
+}
+
+func (ps *Peers) answerReady(ctx context.Context, _ Nothing) (bool, error) {
+	return ps.CaughtUp.Load(), ps.Catalog.Confirm(ctx)
+}
+
+// refuseOldJoiner refuses a node that could not read the catalog, before it gets an id or takes the place of another node.
+func (ps *Peers) refuseOldJoiner(reads int) error {
+	if used := ps.Catalog.State().Format; used >= cluster.FormatUpgrade && reads < used {
+		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
+			"the cluster uses data format %d, which the version of the new node does not read: start it with the version of the others", used)}
+	}
+	return nil
+}
