@@ -36,7 +36,7 @@ func TestGoAPI(t *testing.T) {
 	loaded := loadCurrent(t)
 	current := publicOf(slices.Collect(maps.Values(loaded)))
 	var newest *apidiff.Module
-	for _, release := range slices.Compact(append(slices.Clip(releases), "d28cc50")) {
+	for _, release := range releases {
 		api := bufio.NewReader(unzip(t, release+".api.gz"))
 		_, _ = api.ReadString('\n') // the path of the module; ReadBundle meets the same error
 		all, err := gcexportdata.ReadBundle(api, token.NewFileSet(), make(map[string]*types.Package))

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // TestFirstFormats opens the data of a single node of 9d583a4.
@@ -75,15 +77,22 @@ func (f *fixture) checkCluster(name string) {
 	f.checkRecords(want)
 	f.checkStore()
 	f.checkRules(want)
-	if name != "backup" {
+	hasConsumers := name != "backup" || f.edition >= 3
+	if hasConsumers {
 		f.checkConsumers(want)
 		f.checkNATS()
+	}
+	if name != "backup" {
 		f.same("an id that was used before", decode[ack](f, "pub", "payments.new", "payment 1", "--id", "payment-1"), ack{1, true})
 		f.same("a new id", decode[ack](f, "pub", "payments.new", "payment 3", "--id", "payment-3"), ack{3, false})
 	}
 	if f.edition >= 2 {
-		f.checkSecondEdition(name == "backup")
+		f.checkSecondEdition(name == "backup", hasConsumers)
 	}
+	if f.edition >= 3 {
+		f.checkThirdEdition(want, name == "backup")
+	}
+	f.checkFormat(name == "backup")
 	for i, s := range f.cluster.Nodes {
 		s.Stop()
 		f.checkErased(dirs[i])
@@ -92,13 +101,18 @@ func (f *fixture) checkCluster(name string) {
 
 // expected is expected.json: the data as the build that wrote them read them.
 type expected struct {
-	Edition      int // 2 if the fixture has the data of checkSecondEdition
+	Edition      int // 2 if the fixture has the data of checkSecondEdition, 3 with those of checkThirdEdition
 	Records      []record
 	Billing      [][3]any `json:"billing has read"` // stream, partition, offset
 	Rules        []rule
 	Token        string
 	RevokedToken string  `json:"revoked token"`
 	TokensEnd    float64 `json:"tokens end"` // seconds since 1970
+
+	Tail      []string // the values that only the write-ahead log has
+	PauseEnds string   `json:"pause ends"`
+	TopicID   string   `json:"topic id"` // hexadecimal
+	Member    string   // generation and id of a Kafka member, as on the wire; hexadecimal
 }
 
 type record struct {
@@ -143,9 +157,9 @@ func (f *fixture) checkRecords(want expected) {
 	for name, n := range map[string]int{"orders": 3, "people": 1, "sessions": 1, "payments": 1, "jobs": 1, "dead": 1, "users": 1, "old": 1, "events": 1} {
 		f.same("partitions of "+name, partitions[name], n)
 	}
-	// KV buckets are read by key, and checkSecondEdition reads the other two streams.
+	// KV buckets are read by key, and the checks of later editions read the other streams.
 	others := func(r record) bool {
-		return slices.Contains([]string{"users", "KV_settings", "later", "tasks"}, r.Stream)
+		return slices.Contains([]string{"users", "KV_settings", "later", "tasks", "shop", "refunds", "tail"}, r.Stream)
 	}
 	f.same("records", slices.DeleteFunc(f.read(">", "--no-follow"), others), want.Records)
 }
@@ -185,6 +199,14 @@ func (f *fixture) checkConsumers(want expected) {
 	f.same("the records of the consumer", f.read("orders.>", "--as", "billing", "--count", strconv.Itoa(len(unread))), unread)
 	unfinished := slices.DeleteFunc(slices.Clone(want.Records), func(r record) bool { return r.Stream != "jobs" || r.Offset < 8 && r.Offset != 6 })
 	f.same("the records of the queue", f.read("jobs.>", "--queue", "workers", "--count", strconv.Itoa(len(unfinished))), unfinished)
+}
+
+// checkFormat checks that only a new node, which has restored a backup, has ended the rollback.
+func (f *fixture) checkFormat(isNew bool) {
+	got := decode[struct {
+		Previous int `json:"previous_format"`
+	}](f, "cluster", "upgrade", "--yes")
+	f.same("the use of format 21 before the command", got.Previous >= cluster.FormatUpgrade, isNew)
 }
 
 // checkErased looks for the erased records in the files of a node.

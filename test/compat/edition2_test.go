@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -15,17 +14,19 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// checkSecondEdition checks what the fixtures have from c5d472e on. A backup has no consumers and no cluster settings.
-func (f *fixture) checkSecondEdition(restored bool) {
+// checkSecondEdition checks what the fixtures have from c5d472e on. A backup has no cluster settings.
+func (f *fixture) checkSecondEdition(restored, hasConsumers bool) {
 	f.checkQuotas()
-	f.checkDelays(restored)
-	f.checkWorkQueue(restored)
+	f.checkDelays(hasConsumers)
+	f.checkWorkQueue(hasConsumers)
 	if f.secure {
 		f.checkRevocations()
 	}
 	if !restored {
 		f.checkAutopilot()
-		f.checkKafkaGroup()
+	}
+	if hasConsumers {
+		f.checkKafkaGroup("shipping", 0, 1, 2)
 	}
 }
 
@@ -60,9 +61,9 @@ func values(records []record) (all []string) {
 	return all
 }
 
-func (f *fixture) checkDelays(restored bool) {
+func (f *fixture) checkDelays(hasConsumers bool) {
 	due := []string{"after a second"}
-	if restored {
+	if !hasConsumers {
 		due = []string{"at once", "after a second"}
 	}
 	f.same("jobs that are due", values(f.read("later.>", "--queue", "reminders", "--count", strconv.Itoa(len(due)))), due)
@@ -70,7 +71,7 @@ func (f *fixture) checkDelays(restored bool) {
 }
 
 // checkWorkQueue checks a NATS work queue: 1, 2 and 4 are acked, 3 is redelivered in a century, and 6 is deleted.
-func (f *fixture) checkWorkQueue(restored bool) {
+func (f *fixture) checkWorkQueue(hasConsumers bool) {
 	f.same("tasks", values(f.read("tasks.>", "--no-follow")), []string{"task 3", "task 5", "task 7", "task 8"})
 	var info struct {
 		Config struct{ Retention string }
@@ -83,7 +84,7 @@ func (f *fixture) checkWorkQueue(restored bool) {
 	_, data := ask("$JS.API.STREAM.INFO.tasks", "")
 	f.must(json.Unmarshal([]byte(data), &info))
 	f.same("the NATS work queue", []any{info.Config.Retention, info.State.Messages, info.State.Last}, []any{"workqueue", 4, 8})
-	if restored {
+	if !hasConsumers {
 		return
 	}
 	for _, want := range []string{"task 5", "task 7"} {
@@ -105,38 +106,50 @@ func (f *fixture) checkAutopilot() {
 	f.same("zones", zones, []string{"zone-1", "zone-2", "zone-3"})
 }
 
-// checkKafkaGroup asks the nodes in turn for the committed offsets, until the coordinator answers.
-func (f *fixture) checkKafkaGroup() {
-	var offsets []string
-	ctx, tick := harness.Context(f.t), time.Tick(20*time.Millisecond)
-	addresses := strings.Split(f.cluster.Addresses(), ",")
-	for i := 0; len(offsets) < 3 && ctx.Err() == nil; i++ {
-		<-tick
-		offsets = f.kafkaOffsets(addresses[i%len(addresses)])
+// checkKafkaGroup checks the offsets that a group has committed in partitions of orders.
+func (f *fixture) checkKafkaGroup(group string, partitions ...int32) {
+	req := &kmsg.OffsetFetchRequest{Version: 1, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: partitions}}}
+	failed := func(p kmsg.OffsetFetchResponseTopicPartition) bool { return p.ErrorCode != 0 || p.Metadata == nil }
+	resp := askKafka(f, req, func(r *kmsg.OffsetFetchResponse) bool {
+		return len(r.Topics) == 1 && !slices.ContainsFunc(r.Topics[0].Partitions, failed)
+	})
+	var got, want []string
+	for _, p := range resp.Topics[0].Partitions {
+		got = append(got, fmt.Sprintf("%d: %d, %s", p.Partition, p.Offset, *p.Metadata))
 	}
-	f.same("the offsets of the Kafka group", offsets, []string{"0: 10, note 0", "1: 11, note 1", "2: 12, note 2"})
+	for _, p := range partitions {
+		want = append(want, fmt.Sprintf("%d: %d, note %[1]d", p, 10+p))
+	}
+	f.same("the offsets of the Kafka group "+group, got, want)
 }
 
-// kafkaOffsets returns the committed offsets that a node reports without an error.
-func (f *fixture) kafkaOffsets(address string) (offsets []string) {
+// askKafka asks the nodes in turn, until one gives a final answer. For a group, only its coordinator does.
+func askKafka[R kmsg.Response](f *fixture, req kmsg.Request, final func(R) bool) R {
+	ctx, tick := harness.Context(f.t), time.Tick(20*time.Millisecond)
+	for i := 0; ; i++ {
+		resp := f.kafkaResponse(f.cluster.Nodes[i%len(f.cluster.Nodes)].Address(), req).(R)
+		if final(resp) {
+			return resp
+		}
+		if <-tick; ctx.Err() != nil {
+			f.t.Fatalf("the last answer to %T is %+v", req, resp)
+		}
+	}
+}
+
+func (f *fixture) kafkaResponse(address string, req kmsg.Request) kmsg.Response {
 	conn := f.secured(f.dial(address))
 	defer conn.Close()
-	req := &kmsg.OffsetFetchRequest{Version: 1, Group: "shipping",
-		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0, 1, 2}}}}
 	_, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1))
 	f.must(err)
 	var header struct{ Length, Correlation int32 }
 	f.must(binary.Read(conn, binary.BigEndian, &header))
 	body, err := io.ReadAll(io.LimitReader(conn, int64(header.Length-4)))
 	f.must(err)
-	resp := kmsg.OffsetFetchResponse{Version: req.Version}
-	f.must(resp.ReadFrom(body))
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if p.ErrorCode == 0 && p.Metadata != nil {
-				offsets = append(offsets, fmt.Sprintf("%d: %d, %s", p.Partition, p.Offset, *p.Metadata))
-			}
-		}
+	resp := req.ResponseKind()
+	if resp.IsFlexible() {
+		body = body[1:] // the header has no tags
 	}
-	return offsets
+	f.must(resp.ReadFrom(body))
+	return resp
 }

@@ -29,6 +29,7 @@ type fixture struct {
 	nats    string   // address of the first node for NATS clients
 	env     []string // of the commands
 	secure  bool     // the nodes use TLS
+	member  bool     // a single node belongs to a cluster
 	edition int      // see expected
 }
 
@@ -67,7 +68,7 @@ func (f *fixture) start(dirs []string, flags ...string) {
 	for range dirs {
 		addresses = append(addresses, harness.FreeAddress(f.t))
 	}
-	if len(dirs) > 1 {
+	if len(dirs) > 1 || f.member {
 		flags, env = append(flags, "--cluster-nodes", strings.Join(addresses, ",")), []string{"TIDEWIRE_CLUSTER_SECRET=only-for-these-test-fixtures"}
 	}
 	for i, dir := range dirs {
