@@ -1,4 +1,4 @@
-//go:build linux && nightly
+//go:build linux && long
 
 package test
 
@@ -6,7 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"maps"
 	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,12 +21,8 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// firstCluster is the commit of the first version with clusters.
-const firstCluster = "333a04f"
-
-// TestUpgrade replaces the version of one node after the other, under load, without a failed publish. One node goes back to the old version
-// on the way. A consumer that the old version created continues with the new one.
-func TestUpgrade(t *testing.T) { testUpgrade(t, firstCluster, "the first version with clusters") }
+// previousRelease is the commit of version 0.2.0.
+const previousRelease = "d28cc50"
 
 func testUpgrade(t *testing.T, commit, name string) {
 	rng := rand.New(rand.NewPCG(harness.Seed(t), 30))
@@ -49,38 +51,90 @@ func testUpgrade(t *testing.T, commit, name string) {
 	report(t, "upgrade from "+name, r.journal, "%d records acknowledged, 0 lost", v.Acked)
 }
 
-// TestUpgradeFromPrevious upgrades the nodes of the previous build one at a time, under load and with default settings.
-func TestUpgradeFromPrevious(t *testing.T) { testUpgrade(t, "c5d472e", "the previous build") }
+// TestUpgradeFromPrevious upgrades the nodes of the previous release one at a time, under load and with default settings.
+func TestUpgradeFromPrevious(t *testing.T) { testUpgrade(t, previousRelease, "the previous release") }
 
-// TestRollback upgrades all nodes under load with cluster.max-format, and returns them to the previous build.
+// TestRollback upgrades all nodes under load and with default settings, and returns them to the previous release. Then it
+// upgrades them again, and ends the rollback.
 func TestRollback(t *testing.T) {
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 32))
-	old, today := harness.Release(t, "c5d472e"), harness.Binary(t, harness.Plain)
+	rng := rand.New(rand.NewPCG(harness.Seed(t), 33))
+	old, today := harness.Release(t, previousRelease), harness.Binary(t, harness.Plain)
 	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }}), rng, nil).startLoad()
-	ctx, c := harness.Context(t), harness.Connect(t, r.Addresses())
-	r.Tidewire("stream", "create", "fresh", "--replicas", "3")
-	restartAll := func(binary string, env ...string) {
-		for _, s := range r.Nodes {
-			r.await(1000)
-			s.Stop()
-			s.Use(binary)
-			s.UseEnv(append(env, harness.ClusterEnv()...))
-			s.Start()
+	ctx, c, backups := harness.Context(t), harness.Connect(t, r.Addresses()), t.TempDir()
+	says := func(got any, want string) {
+		t.Helper()
+		if !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("want %q in: %v", want, got)
 		}
 	}
-	restartAll(today, "TIDEWIRE_CLUSTER_MAX_FORMAT=14")
+	refusal, _ := exec.CommandContext(ctx, today, "cluster", "upgrade", "--yes", "--server", r.Addresses()).CombinedOutput()
+	says(string(refusal), "runs an older version")
+	r.Tidewire("stream", "create", "fresh", "--replicas", "3")
+
+	r.restartWith(today)
 	publishAndConsume(ctx, t, c, "after the upgrade")
+	r.Tidewire("consumer", "pause", "readers")
+	r.Tidewire("consumer", "resume", "readers")
+	r.Tidewire("backup", "create", backups, "--stream", "fresh")
 	r.Tidewire("stream", "edit", "fresh", "--replicas", "2", "--yes")
 	r.Tidewire("stream", "edit", "fresh", "--replicas", "3", "--yes")
 	r.Nodes[0].Kill()
 	r.Nodes[0].Start()
-	if status := r.Tidewire("cluster", "status", "--wait", "1m"); !strings.Contains(status, "rollback: possible to c5d472e, kept") {
-		t.Errorf("the status promises no rollback:\n%s", status)
-	}
-	restartAll(old)
+	says(r.Tidewire("cluster", "status", "--wait", "1m"), "rollback: possible to 0.2.0")
+
+	r.restartWith(old)
 	publishAndConsume(ctx, t, c, "after the rollback")
-	restartAll(today)
-	report(t, "rollback to the previous build", r.journal, "%d records acknowledged, 0 lost", r.finish().Acked)
+	target := harness.NewServer(t, harness.Config{Binary: old}).Address()
+	harness.Command{Args: []string{old, "backup", "restore", backups, "--replicas", "1", "--server", target}}.Run(t)
+	says(harness.Command{Args: []string{old, "sub", "fresh", "--from", "first", "--no-follow", "--server", target}}.Run(t), "after the upgrade")
+
+	r.restartWith(today)
+	r.Tidewire("cluster", "status", "--wait", "1m")
+	says(r.Tidewire("cluster", "upgrade", "--yes"), "uses data format 21 now")
+	for i, end := range []func(){r.Nodes[0].Kill, r.Nodes[1].Stop} {
+		end()
+		s := r.Nodes[i]
+		before := checksums(t, s.Dir())
+		s.Use(old)
+		says(s.TryStart(), "TW-3003")
+		if !maps.Equal(before, checksums(t, s.Dir())) {
+			t.Errorf("the previous release has changed the files of node %d", i+1)
+		}
+		flags := []string{"--join", r.Addresses(), "--replace", fmt.Sprint(i + 1)}
+		says(harness.NewServer(t, harness.Config{Binary: old, Env: harness.ClusterEnv(), Flags: flags, Manual: true}).TryStart(), "uses data format 21")
+		s.Use(today)
+		s.Start() // nothing has replaced it
+		r.await(1000)
+	}
+	report(t, "rollback to the previous release", r.journal, "%d records acknowledged, 0 lost", r.finish().Acked)
+}
+
+// restartWith restarts one node after the other with a binary and more variables.
+func (r *testCluster) restartWith(binary string, env ...string) {
+	for _, s := range r.Nodes {
+		r.await(1000)
+		s.Stop()
+		s.Use(binary)
+		s.UseEnv(append(env, harness.ClusterEnv()...))
+		s.Start()
+	}
+}
+
+// checksums returns those of the files in a data directory, except the lock, which has a process id.
+func checksums(t *testing.T, dir string) map[string]uint32 {
+	t.Helper()
+	sums := make(map[string]uint32)
+	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || d.Name() == "lock" {
+			return err
+		}
+		contents, err := os.ReadFile(path)
+		sums[path] = crc32.ChecksumIEEE(contents)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return sums
 }
 
 // publishAndConsume publishes a value, which must be the next one that a durable consumer gets.
@@ -112,41 +166,4 @@ func publishAndConsume(ctx context.Context, t *testing.T, c *client.Client, valu
 			t.Fatal(err)
 		}
 	}
-}
-
-// TestUpgradeOneNode upgrades a node of the version before clusters while a client publishes, and makes it the first node of a cluster.
-func TestUpgradeOneNode(t *testing.T) {
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 31))
-	old := harness.NewServer(t, harness.Config{Binary: harness.Release(t, "9d583a4")})
-	j := harness.NewJournal(rng.Uint64(), "old", 2)
-	j.NewStream(t, old.Address())
-	p := harness.StartProducer(t, j, old.Address(), harness.ProducerConfig{BatchRecords: 8, InFlight: 64 << 10})
-	sub := harness.StartSubscriber(t, j, old.Address())
-	await := func(n int64) {
-		t.Helper()
-		if err := j.AwaitAcks(j.Acks()+n, nil, harness.Timeout); err != nil {
-			t.Fatal(err)
-		}
-	}
-	await(1000)
-	old.Kill()
-	old.Start()
-	await(1000)
-	old.Stop()
-
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(node int, cfg *harness.Config) {
-		if node == 0 {
-			cfg.Dir, cfg.Address = old.Dir(), old.Address()
-		}
-	}}), rng, nil).startLoad()
-	await(1000)
-	r.await(1000)
-	p.Finish(t)
-	noFailures(t, j)
-	v := j.MustCheck(t, old.Address())
-	if _, err := sub.AwaitAll(old.Address()); err != nil {
-		t.Error(err)
-	}
-	harness.Report(t, "upgrade from the version before clusters", "%d records acknowledged, 0 lost", v.Acked)
-	r.finish()
 }

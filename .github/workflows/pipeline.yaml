@@ -18,6 +18,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5.0.0
+        with:
+          fetch-depth: 0 # the upgrade tests build the previous release
       - uses: actions/setup-go@v6.0.0
         with:
           go-version-file: go.mod
