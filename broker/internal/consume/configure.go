@@ -68,6 +68,9 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 		return "", err
 	}
 	at, since, err := a.startOf(q, elsewhere, since)
+	if err == nil {
+		err = a.consumers.UseFormat(cluster.FormatConsumers)
+	}
 	if err != nil {
 		return "", err
 	}

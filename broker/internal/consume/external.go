@@ -121,11 +121,16 @@ func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.St
 }
 
 // TakesNotes returns nil if Keep and Store may be called, because all nodes read what they write.
-func (a *Partition) TakesNotes() error { return a.consumers.UseFormat(cluster.FormatConsumerNotes) }
+func (a *Partition) TakesNotes() error {
+	return a.consumers.Catalog.State().AllRead(cluster.FormatConsumerNotes)
+}
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
 // there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
+	if err := a.consumers.UseFormat(cluster.FormatConsumerNotes); err != nil {
+		return 0, err
+	}
 	defer a.reconfigured(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
@@ -160,6 +165,9 @@ func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consu
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
 func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
+	if err := a.consumers.UseFormat(cluster.FormatConsumerNotes); err != nil {
+		return err
+	}
 	return a.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {
 		a.noteLostLocked(c, consumers.Range{Start: p.Lost.Start, End: p.Lost.End}, p.Lost.Count)
 		if p.Told > 0 {

@@ -90,9 +90,7 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 	defer cancel()
 	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
 	err := wire.ValidConsumerName(r.Name)
-	if err == nil && r.Action == commitOffset {
-		err = cs.UseFormat(cluster.FormatCommits)
-	} else if err == nil {
+	if err == nil {
 		err = cs.Catalog.State().AllRead(cluster.FormatCommits)
 	}
 	var open []*openOffset
@@ -103,6 +101,9 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 		}
 		if o.Err = err; len(o.Metadata) > MaxMetadataBytes {
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
+		}
+		if o.Err == nil && r.Action == commitOffset {
+			o.Err = cs.UseFormat(cluster.FormatCommits)
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -29,17 +30,17 @@ func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
 // pause pauses a consumer until a time, or resumes it with 0. The caller has claimed its name. For a NATS consumer it
 // does nothing; see pauseExternal.
 func (a *Partition) pause(name string, until int64) error {
-	if until != 0 {
-		if err := a.consumers.UseFormat(cluster.FormatPauses); err != nil {
-			return err
-		}
-	}
 	defer a.reconfigured(name)
-	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if c.PausedUntil != until && !ofDoor(a.part.Stream(), c) {
+	var refused error
+	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.PausedUntil == until || ofDoor(a.part.Stream(), c) {
+			return
+		}
+		if refused = a.consumers.UseFormat(cluster.FormatPauses); refused == nil {
 			out.Pause(name, until)
 		}
 	})
+	return cmp.Or(err, refused)
 }
 
 // pauseExternal is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.

@@ -43,7 +43,7 @@ type Workspace struct {
 	ids      []byte              // the result of scopeIDs
 	named    []byte              // scratch of scopeIDs
 	keys     raft.Keys           // the result of keysOf
-	headers  []wire.Header       // scratch of allowDelays
+	headers  []wire.Header       // scratch of checkDelays
 }
 
 // pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.
@@ -241,8 +241,8 @@ func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) erro
 	return nil
 }
 
-// allowDelays returns an error if a record has a delay after which no queue could deliver it, or that a node would ignore.
-func (en *Engine) allowDelays(w *Workspace, st *cluster.Stream, it wire.Iterator) error {
+// checkDelays returns the data format that the delays of records need, or 0. It refuses a delay after which no queue could deliver.
+func (w *Workspace) checkDelays(st *cluster.Stream, it wire.Iterator) (format int, _ error) {
 	defer func() { clear(w.headers[:cap(w.headers)]) }() // they refer to the batch
 	for rec := (wire.Record{}); it.Next(&rec); {
 		w.headers = w.headers[:0]
@@ -250,12 +250,12 @@ func (en *Engine) allowDelays(w *Workspace, st *cluster.Stream, it wire.Iterator
 			w.headers = append(w.headers, h)
 		}
 		delayed, err := wire.CheckDelay(w.headers, st.Retention.MaxAge)
-		if err == nil && delayed {
-			err = en.UseFormat(cluster.FormatDelays)
-		}
 		if err != nil {
-			return err
+			return 0, err
+		}
+		if delayed {
+			format = cluster.FormatDelays
 		}
 	}
-	return nil
+	return format, nil
 }

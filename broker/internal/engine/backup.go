@@ -27,7 +27,7 @@ const mostPageBytes = 2 << 20
 // SavePartition returns the first consumers of a partition whose names follow after, as far as the client may see them.
 func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
 	st, err := c.byNumber(ctx, auth.Describe, stream)
-	if err == nil {
+	if err == nil { // the backup relies on the count of erasures, which an older version would not raise
 		err = c.engine.UseFormat(cluster.FormatBackups)
 	}
 	if err != nil {
@@ -66,7 +66,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	en := c.engine
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
 	if err == nil {
-		err = en.UseFormat(cluster.FormatBackups)
+		err = en.Catalog.State().AllRead(cluster.FormatBackups)
 	}
 	if err != nil {
 		return "", err
@@ -81,19 +81,21 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
 		return "", err
 	}
-	if one.PausedUntil != 0 {
-		if err := en.UseFormat(cluster.FormatPauses); err != nil {
-			return "", err
-		}
-	}
-	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
-		one.Since = 0 // as for a consumer that is created now
-	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
 	if err != nil {
 		return "", err
 	}
 	defer made()
+	format := cluster.FormatBackups
+	if one.PausedUntil != 0 {
+		format = cluster.FormatPauses
+	}
+	if err := en.UseFormat(format); err != nil {
+		return "", err
+	}
+	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
+		one.Since = 0 // as for a consumer that is created now
+	}
 	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
 		return "", err
 	}

@@ -42,7 +42,7 @@ const declaresAtOnce = 32
 // DeclareConsumer creates or updates a consumer in all partitions of the streams, one stream after the other. It first
 // asks all leaders, and changes nothing if one refuses. It is idempotent.
 func (c *Caller) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error {
-	if err := c.engine.UseFormat(cluster.FormatConsumers); err != nil {
+	if err := c.engine.Catalog.State().AllRead(cluster.FormatConsumers); err != nil {
 		return err
 	}
 	for _, check := range []bool{true, false} {

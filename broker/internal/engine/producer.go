@@ -108,9 +108,10 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err != nil {
 		return err
 	}
+	format := 0 // that the batch needs
 	if b.Headers() {
 		if wire.MayDelay(raw) {
-			if err := p.engine.allowDelays(w, p.part.Stream(), b.Iterate(raw)); err != nil {
+			if format, err = w.checkDelays(p.part.Stream(), b.Iterate(raw)); err != nil {
 				return err
 			}
 		}
@@ -120,9 +121,7 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	if conditions != nil {
 		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
-			if err := p.engine.UseFormat(cluster.FormatIDs); err != nil {
-				return err
-			}
+			format = max(format, cluster.FormatIDs)
 		}
 	}
 	if err := p.admitKeys(b, raw); err != nil {
@@ -131,6 +130,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	keys, err := p.keysOf(w, b, raw, conditions)
 	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys,
 		Client: p.client}
+	if err == nil && format != 0 {
+		err = p.engine.UseFormat(format)
+	}
 	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
 		err = p.setWindows(into)
 	}

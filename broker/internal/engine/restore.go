@@ -46,7 +46,7 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	if r.LostEnd > 0 {
 		format = cluster.FormatKnownLosses
 	}
-	if err := en.UseFormat(format); err != nil {
+	if err := en.Catalog.State().AllRead(format); err != nil {
 		return 0, err
 	}
 	st := en.Catalog.State().Streams[r.Stream]
@@ -66,11 +66,12 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
 		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
-			err = en.UseFormat(cluster.FormatDelays)
+			format, err = max(format, cluster.FormatDelays), en.Catalog.State().AllRead(cluster.FormatDelays)
 		}
 		if err == nil && st.KeepLatest > 0 && b.Headers() && first(b.Iterate(raw), hasEmptyKey) >= 0 {
 			// An older replica would compact it as a record without a key.
-			err = needsUpgrade(st.Name, "a record with an empty key", en.UseFormat(cluster.FormatKafka))
+			format = max(format, cluster.FormatKafka)
+			err = needsUpgrade(st.Name, "a record with an empty key", en.Catalog.State().AllRead(cluster.FormatKafka))
 		}
 		if err == nil && mayScatter && !strays {
 			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
@@ -78,6 +79,11 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		return err
 	}); err != nil {
 		return 0, err
+	}
+	if st.Restoring { // otherwise the leader refuses
+		if err := en.UseFormat(format); err != nil {
+			return 0, err
+		}
 	}
 	if strays {
 		if err := en.scatter(ctx, st); err != nil {

@@ -108,7 +108,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	case r.Check:
 		return out, nil
 	}
-	if err := jb.UseFormat(cluster.FormatErasures); err != nil {
+	if err := jb.Catalog.State().AllRead(cluster.FormatErasures); err != nil {
 		return out, err
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
@@ -127,6 +127,9 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
 				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
 		}
+	}
+	if err := jb.UseFormat(cluster.FormatErasures); err != nil {
+		return out, err
 	}
 	if sparesOlder(r) {
 		if err := jb.DeleteUncovered(ctx, p, r, out.Below); err != nil {

@@ -211,8 +211,9 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	v := <-p.door.converters
 	defer func() { p.door.converters <- v }()
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
-	if err == nil && batch.emptyKey && st.KeepLatest > 0 { // an older replica would compact it as a record without a key
-		err = p.door.UseFormat(cluster.FormatKafka)
+	newFormat := batch.emptyKey && st.KeepLatest > 0 // an older replica would compact it as a record without a key
+	if err == nil && newFormat {
+		err = p.door.Catalog.State().AllRead(cluster.FormatKafka)
 	}
 	if err != nil {
 		return err
@@ -220,6 +221,9 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	whole := len(parts) == 1 // an error does not say which part it is about
 	parts = parts[len(s.parts):]
 	sent, err := s.producer.Publish(&v.workspace, parts)
+	if newFormat && len(sent) > 0 {
+		err = cmp.Or(err, p.door.UseFormat(cluster.FormatKafka))
+	}
 	if err != nil && whole {
 		s.causes = p.recordErrors(err, batch.count)
 	}

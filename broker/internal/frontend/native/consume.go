@@ -33,7 +33,7 @@ type consumption struct {
 
 // consume serves CONSUME.
 func (s *session) consume(corr uint32, q *wire.Consume) error {
-	if err := s.server.UseFormat(cluster.FormatConsumers); err != nil {
+	if err := s.server.Catalog.State().AllRead(cluster.FormatConsumers); err != nil {
 		return err
 	}
 	p, err := s.server.consumers.Consumable(q)
