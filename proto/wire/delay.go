@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -49,10 +48,10 @@ func CheckDelay(headers []Header, maxAge time.Duration) (delayed bool, err error
 	}
 	switch _, ttl, _ := first(ttlHeader); {
 	case maxAge > 0 && delay >= maxAge:
-		err = &Error{Code: CodeLimit, Value: uint64(maxAge.Milliseconds()), Message: fmt.Sprintf(
+		err = &Error{Code: CodeLimit, About: About{Detail: DetailNeverDue}, Value: uint64(maxAge.Milliseconds()), Message: fmt.Sprintf(
 			"retention would delete this record"+beforeDue+"%s, and the stream keeps records for %s; shorten the delay, or raise --max-age", delay, maxAge)}
 	case ttl > 0 && delay >= ttl:
-		err = &Error{Code: CodeLimit, Value: uint64(ttl.Milliseconds()), Message: fmt.Sprintf(
+		err = &Error{Code: CodeLimit, About: About{Detail: DetailNeverDue}, Value: uint64(ttl.Milliseconds()), Message: fmt.Sprintf(
 			"this record would expire"+beforeDue+"%s, and its time to live of %s begins when it is stored", delay, ttl)}
 	}
 	return true, err
@@ -61,8 +60,8 @@ func CheckDelay(headers []Header, maxAge time.Duration) (delayed bool, err error
 const beforeDue = " before it is due: its delay is "
 
 // IsNeverDue reports whether err is a LIMIT of CheckDelay, also one that a node has sent. Unlike a full quota, it does
-// not pass. The protocol has one code for both, so the message tells them apart.
+// not pass.
 func IsNeverDue(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Code == CodeLimit && strings.Contains(e.Message, beforeDue)
+	return ok && e.Code == CodeLimit && e.Detail == DetailNeverDue
 }

@@ -91,12 +91,13 @@ type ErrorBits uint8
 
 // These are the bits of version 1. The others are zero.
 const (
-	ErrorRetriable      ErrorBits = 1 // the same request may succeed later
-	ErrorEndsCorr       ErrorBits = 2 // the conversation has ended
-	ErrorEndsConnection ErrorBits = 4 // the node closes the connection after this frame
-	ErrorOneBatch       ErrorBits = 8 // the error is about the batch whose first sequence is Sequence; the producer stays open
+	ErrorRetriable      ErrorBits = 1  // the same request may succeed later
+	ErrorEndsCorr       ErrorBits = 2  // the conversation has ended
+	ErrorEndsConnection ErrorBits = 4  // the node closes the connection after this frame
+	ErrorOneBatch       ErrorBits = 8  // the error is about the batch whose first sequence is Sequence; the producer stays open
+	ErrorHasAbout       ErrorBits = 32 // the frame has the fields of About; needs FeatureAbout
 
-	errorBitsDefined = ErrorRetriable | ErrorEndsCorr | ErrorEndsConnection | ErrorOneBatch
+	errorBitsDefined = ErrorRetriable | ErrorEndsCorr | ErrorEndsConnection | ErrorOneBatch | ErrorHasAbout
 
 	errorHasRecords ErrorBits = 16 // only in the frame: the field Records follows
 )
@@ -121,7 +122,7 @@ const (
 //
 //   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports
 //
-//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string | [Records bytes]
+//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string | [Records bytes] | [About]
 type Error struct {
 	Code       Code
 	Bits       ErrorBits
@@ -134,6 +135,9 @@ type Error struct {
 	// Records is set if only some records of a batch cause its refusal, so that the others can be sent again. Bit i%8 of
 	// byte i/8 stands for record i. It needs ErrorOneBatch and FeatureRefusedRecords.
 	Records string
+
+	// About is sent only with ErrorHasAbout, which AppendFor sets. Decode fills it in either case.
+	About
 }
 
 func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
@@ -141,10 +145,28 @@ func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
 // Retriable reports whether the same request may succeed later.
 func (e *Error) Retriable() bool { return e.Bits&ErrorRetriable != 0 }
 
+// Transient reports whether to wait and repeat the request: the cause passes by itself, as the start of a node does.
+// A full disk is retriable too, but needs an operator. After an unknown outcome, a repetition may act twice.
+func (e *Error) Transient() bool {
+	return e.Retriable() && e.Detail != DetailDiskFull && e.Code != CodeUnknownOutcome
+}
+
 // Is returns true for another *Error with the same code. So errors.Is(err, &wire.Error{Code: c}) tests for the code c.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
+}
+
+// AppendFor appends an ERROR frame with the fields that a client with these features can decode.
+func (e *Error) AppendFor(dst []byte, corr uint32, features Features) []byte {
+	told := *e
+	if told.Bits &^= ErrorHasAbout; features&FeatureAbout != 0 {
+		told.Bits |= ErrorHasAbout
+	}
+	if features&FeatureRefusedRecords == 0 {
+		told.Records = ""
+	}
+	return told.AppendTo(dst, corr)
 }
 
 // AppendTo appends an ERROR frame.
@@ -164,6 +186,9 @@ func (e *Error) AppendTo(dst []byte, corr uint32) []byte {
 	if hasRecords {
 		dst = append(binary.AppendUvarint(dst, uint64(len(e.Records))), e.Records...)
 	}
+	if bits&ErrorHasAbout != 0 {
+		dst = appendAbout(dst, &e.About)
+	}
 	return end(dst, at)
 }
 
@@ -181,6 +206,11 @@ func (e *Error) Decode(body []byte) error {
 		if e.Bits, e.Records = e.Bits&^errorHasRecords, string(d.bytes("records")); d.err == nil && e.Records == "" {
 			d.fail("records is empty")
 		}
+	}
+	if e.Bits&ErrorHasAbout != 0 {
+		e.About = d.about()
+	} else {
+		e.About = AboutOldText(e.Message)
 	}
 	switch {
 	case d.err != nil:

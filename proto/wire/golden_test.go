@@ -114,6 +114,10 @@ var vectors = []vector{
 		Code: CodeSequenceGap, Bits: ErrorRetriable | ErrorOneBatch, RetryAfter: 5 * time.Millisecond,
 		Sequence: 44, Value: 42, Message: "resend from 42",
 	}}},
+	{"error_about", OpError, 3, &errorBody{Error{
+		Code: CodeOffsetRange, Bits: ErrorEndsCorr | ErrorHasAbout, Value: 42, Message: "too far",
+		About: About{Stream: "pay", HasPartition: true, Subject: "pay.>", Consumer: "bill", Detail: DetailBeyondEnd},
+	}}},
 	{"ok", OpOK, 3, &emptyBody{}},
 	{"metadata", OpMetadata, 1, metadata},
 	{"metadata_watch", OpMetadata, 1, &metadataBody{Metadata{Select: SelectFilter, Name: "orders.>", Watch: true}, 1}},

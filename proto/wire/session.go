@@ -76,6 +76,8 @@ const (
 	FeaturePaused Features = 16777216
 	// FeatureLastTime adds the time of the last record of each partition: version 4 of TOPOLOGY.
 	FeatureLastTime Features = 33554432
+	// FeatureAbout lets an ERROR name what it concerns, also one that answers HELLO: Error.About.
+	FeatureAbout Features = 67108864
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

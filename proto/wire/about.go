@@ -1,0 +1,74 @@
+package wire
+
+import (
+	"cmp"
+	"encoding/binary"
+)
+
+// About names what an error concerns. A field is empty if it does not apply, or if the client may not know it.
+//
+//	Stream string | Partition+1 uvarint | Subject string | Consumer string | Detail string
+type About struct {
+	Stream       string `json:"stream,omitempty"`
+	Partition    uint32 `json:"partition,omitempty"` // only with HasPartition
+	HasPartition bool   `json:"has_partition,omitempty"`
+	Subject      string `json:"subject,omitempty"` // or a filter
+	Consumer     string `json:"consumer,omitempty"`
+	Detail       Detail `json:"detail,omitempty"`
+}
+
+// Detail tells apart the causes that share a Code. A client ignores one that it does not know.
+type Detail string
+
+// The details of errors.
+const (
+	DetailStarting       Detail = "STARTING"        // the node has not joined its cluster, or not caught up with it
+	DetailDiskFull       Detail = "DISK_FULL"       // the disk stays full
+	DetailOutOfFiles     Detail = "OUT_OF_FILES"    // the node is at its limit of open files
+	DetailNoLeader       Detail = "NO_LEADER"       // no leader has answered the node
+	DetailNeverDue       Detail = "NEVER_DUE"       // the record would be gone before its delay ends
+	DetailBeyondEnd      Detail = "BEYOND_END"      // the offset is above the high watermark
+	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the token was valid once
+	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
+)
+
+// The details that only nodes tell each other.
+const (
+	DetailOldCopy    Detail = "OLD_COPY"    // the data directory of a node is an old copy
+	DetailStreamFull Detail = "STREAM_FULL" // a NATS stream refuses records at its limit
+	DetailNoConsumer Detail = "NO_CONSUMER" // a NATS consumer does not exist
+	DetailDistrusted Detail = "DISTRUSTED"  // a client rejects the certificate of the node
+	DetailMemberLost Detail = "MEMBER_LOST" // the worker that held a record has lost its connection
+	DetailTerminated Detail = "TERMINATED"  // a NATS client drops a record on purpose
+)
+
+// Or returns a, with its empty fields taken from b.
+func (a About) Or(b About) About {
+	a.Stream, a.Subject = cmp.Or(a.Stream, b.Stream), cmp.Or(a.Subject, b.Subject)
+	a.Consumer, a.Detail = cmp.Or(a.Consumer, b.Consumer), cmp.Or(a.Detail, b.Detail)
+	if !a.HasPartition && a.Stream == b.Stream {
+		a.Partition, a.HasPartition = b.Partition, b.HasPartition
+	}
+	return a
+}
+
+func appendAbout(dst []byte, a *About) []byte {
+	var partition uint32
+	if a.HasPartition {
+		partition = a.Partition + 1
+	}
+	dst = binary.AppendUvarint(appendText(dst, a.Stream, MaxText), uint64(partition))
+	dst = appendText(dst, a.Subject, MaxText)
+	dst = appendText(dst, a.Consumer, MaxText)
+	return appendText(dst, string(a.Detail), MaxText)
+}
+
+func (d *decoder) about() (a About) {
+	a.Stream = d.text("stream", MaxText)
+	if partition := d.uvarint32("partition"); partition > 0 {
+		a.Partition, a.HasPartition = partition-1, true
+	}
+	a.Subject, a.Consumer = d.text("subject", MaxText), d.text("consumer", MaxText)
+	a.Detail = Detail(d.text("detail", MaxText))
+	return a
+}
