@@ -152,7 +152,8 @@ func TestOldCopyIsRefused(t *testing.T) {
 	again.stop()
 	c.boots = boots // the copy continues from its own, older count
 	old, err := c.tryStart(all[2].node, copied, false)
-	if !errors.Is(err, ErrOldCopy) || !strings.Contains(err.Error(), "--replace 3") {
+	const released = "restored from an old copy" // nodes of version 0.2 search for it
+	if !errors.Is(err, ErrOldCopy) || !strings.Contains(err.Error(), "--replace 3") || !strings.Contains(err.Error(), released) {
 		t.Fatalf("the old copy: %v", err)
 	}
 	old.stop()

@@ -132,13 +132,16 @@ func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.
 // Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.
 func (q *Queue) Full() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns }
 
+// ReasonMemberLost is the stored reason of a failure if the worker was lost. The log has no other mark of that.
+const ReasonMemberLost = "the connection of the member was lost"
+
 // Leave removes a worker. Others get its records at once. If the worker was lost, those that it may have begun count as failed.
 // A worker that leaves on purpose has returned the records.
 func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	q.workers = slices.DeleteFunc(q.workers, func(other *Worker) bool { return other == w })
 	for i := 0; w.held > 0 && i < len(q.live); i++ {
 		if r := &q.live[i]; r.worker == w && lost {
-			q.unanswered(i, now, "the connection of the member was lost")
+			q.unanswered(i, now, ReasonMemberLost)
 		} else if r.worker == w {
 			r.deliveries--
 			q.free(i, now, now)

@@ -10,13 +10,13 @@ import (
 	"net/http"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -133,17 +133,8 @@ type failure struct {
 }
 
 func fail(w http.ResponseWriter, s *status.Status) {
-	f := failure{Message: s.Message()}
-	for _, detail := range s.Details() {
-		switch d := detail.(type) {
-		case *errdetails.ErrorInfo:
-			f.ID, f.Reason = d.Metadata["id"], d.Reason
-		case *errdetails.BadRequest:
-			for _, v := range d.FieldViolations {
-				f.Field = v.Field
-			}
-		}
-	}
+	told := errorinfo.Decode(s.Err())
+	f := failure{Message: told.Message, ID: told.ID, Reason: told.Reason, Field: told.Field}
 	code := httprules.Status(s.Code())
 	if code == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")

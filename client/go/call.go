@@ -165,7 +165,7 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 		return &Error{Code: wire.CodeUnknownOutcome, Message: "the request may or may not have been carried out", Err: err}
 	case errors.Is(err, ErrDisconnected):
 		return c.sleep(ctx, attempt, 0)
-	case errors.As(err, &e) && e.Retriable && e.Code != wire.CodeUnknownOutcome:
+	case errors.As(err, &e) && c.cfg.retries(e.Retriable, e.Transient) && e.Code != wire.CodeUnknownOutcome:
 		return c.sleep(ctx, attempt, e.RetryAfter)
 	}
 	return err

@@ -195,5 +195,5 @@ func (b *backlog) confirm(ctx context.Context) error {
 
 // notServed is the error for a partition without a leader: nobody knows where it ends.
 func notServed(stream string, partition uint32) error {
-	return &Error{Code: wire.CodeNotLeader, Retriable: true, Message: fmt.Sprintf("stream %s, partition %d has no leader at the moment", stream, partition)}
+	return &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: fmt.Sprintf("stream %s, partition %d has no leader at the moment", stream, partition)}
 }

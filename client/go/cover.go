@@ -127,7 +127,7 @@ func (s *Subscription) readMissing() {
 					}
 				}
 			}
-			err = &Error{Code: wire.CodeNotLeader, Retriable: true, RetryAfter: e.RetryAfter}
+			err = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, RetryAfter: e.RetryAfter}
 		}
 		if err = s.c.retry(s.c.ctx, attempt, false, err); err != nil {
 			s.end(err)

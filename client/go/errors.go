@@ -13,6 +13,9 @@ import (
 // Code is the number of an error in the protocol. docs/protocol.md lists all codes.
 type Code = wire.Code
 
+// About names the stream, partition, subject and consumer of an error, and has a Detail such as wire.DetailDiskFull.
+type About = wire.About
+
 // Error is a failure with a code. Either a node sent it, or the client found the fault itself and uses the
 // code that the node would have used. To recognise a kind of error, use errors.Is with the variables below.
 type Error struct {
@@ -22,6 +25,11 @@ type Error struct {
 	RetryAfter time.Duration // how long to wait before trying again; 0: the node did not say
 	Value      uint64        // depends on the code: the limit that was exceeded, the log start, or the first offset after a loss
 	Err        error         // the cause, or nil
+
+	// Transient says to wait and repeat the call: the cause passes by itself, as the start of a node does. A full disk
+	// is Retriable, but not Transient.
+	Transient bool
+	About
 }
 
 func (e *Error) Error() string {
@@ -101,6 +109,8 @@ func fromWire(e *wire.Error) *Error {
 		Retriable:  e.Retriable(),
 		RetryAfter: e.RetryAfter,
 		Value:      e.Value,
+		Transient:  e.Transient(),
+		About:      e.About,
 	}
 }
 
@@ -133,6 +143,7 @@ func (c *Client) unknownOutcome(ctx context.Context) error {
 	}
 	if r := c.refusal.Load(); r != nil && time.Since(r.at) < refusalAge {
 		e.Message += ". The node refuses records at the moment: " + r.message
+		e.Detail = r.detail
 	}
 	return e
 }
@@ -140,6 +151,7 @@ func (c *Client) unknownOutcome(ctx context.Context) error {
 // refusal is the last answer in which a node said that it is overloaded.
 type refusal struct {
 	message string
+	detail  wire.Detail
 	at      time.Time
 }
 

@@ -159,7 +159,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 			undecided := m.undecided
 			m.mu.Unlock()
 			if undecided != "" {
-				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Err: context.Cause(ctx)}
+				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Transient: true, Err: context.Cause(ctx)}
 			}
 			return m.c.cause(ctx)
 		}

@@ -593,10 +593,10 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.reopen, p.hint = true, cmp.Or(e.Leader, p.hint)
 	case wire.CodeInFlight:
 	case wire.CodeOverloaded:
-		p.c.refusal.Store(&refusal{e.Message, time.Now()})
+		p.c.refusal.Store(&refusal{e.Message, e.Detail, time.Now()})
 		fallthrough
 	default:
-		if e.Retriable() || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
+		if p.c.cfg.retries(e.Retriable(), e.Transient()) || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
 			break // damaged on the way; the client's copy is good
 		}
 		if p.dropRefusedLocked(i, b, e) {

@@ -42,7 +42,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 		case e.Code == wire.CodeLimit:
 			errs[n] = neverDue(&records[n], e)
 		case e.Value <= uint64(len(records)) && sameRights(&records[n], &records[e.Value-1]):
-			errs[n] = &Error{Code: e.Code, Message: e.Message}
+			errs[n] = &Error{Code: e.Code, Message: e.Message, About: e.About}
 		}
 	}
 	p.failCallbacksLocked(b, errs)

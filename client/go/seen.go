@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -58,15 +56,16 @@ func (p *position) public(filter string) Position {
 	return out
 }
 
-// noteDeletion marks the positions in a stream if err says that it was deleted. Only the text names the stream.
+// noteDeletion marks the positions in a stream if err says that it was deleted.
 func (p *positions) noteDeletion(err error) {
-	if !errors.Is(err, ErrUnknownStream) {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Code != wire.CodeUnknownStream {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, pos := range p.m {
-		pos.unchecked = pos.unchecked || strings.Contains(err.Error(), strconv.Quote(pos.stream))
+		pos.unchecked = pos.unchecked || pos.stream == e.Stream
 	}
 }
 

@@ -282,7 +282,7 @@ func (p *producer) openOn(cn *conn) error {
 
 // errDeposed is the result of an OPENED from a node that led the partition before the node that sent the last
 // ack. The old leader does not know yet that it was replaced, and does not know what was acknowledged since.
-var errDeposed = &Error{Code: wire.CodeNotLeader, Retriable: true, Message: "the node led the partition in the past"}
+var errDeposed = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: "the node led the partition in the past"}
 
 var errExpired = &Error{Code: wire.CodeProducerExpired, Message: "the node does not remember what this producer published"}
 

@@ -94,7 +94,8 @@ func (p *producer) hasRoomIfStalled(from *link.Publisher, cost, limit int64) boo
 }
 
 func (p *producer) noRoom() *Error {
-	return &Error{Code: wire.CodeOverloaded, Retriable: true, RetryAfter: time.Second, Message: fmt.Sprintf(
+	about := About{Stream: p.stream.name, Partition: p.partition, HasPartition: true}
+	return &Error{Code: wire.CodeOverloaded, About: about, Retriable: true, Transient: true, RetryAfter: time.Second, Message: fmt.Sprintf(
 		"partition %d of stream %s takes no records at the moment, and this node has no memory for more that wait: "+
 			"try again later; `tidewire why` names the cause", p.partition, p.stream.name)}
 }
@@ -156,7 +157,7 @@ func (p *producer) dropOverdue() {
 			continue
 		}
 		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s", p.partition, p.stream.name, link.HoldTime)
-		err := &Error{Code: wire.CodeNotLeader, Retriable: true, Message: why + ", so the node has dropped this one: publish it again"}
+		err := &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: why + ", so the node has dropped this one: publish it again"}
 		if b.maybeStored {
 			err = &Error{Code: wire.CodeUnknownOutcome, Message: why + ", and the node does not know whether this one is stored"}
 		}

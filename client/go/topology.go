@@ -473,7 +473,8 @@ func (c *Client) askStreamOf(ctx context.Context, subject string, create bool) (
 			return st, nil
 		}
 	}
-	return nil, unknownStream("no stream captures subject %s; create one with CreateStream", strconv.Quote(subject))
+	return nil, &Error{Code: wire.CodeUnknownStream, About: About{Subject: subject},
+		Message: fmt.Sprintf("no stream captures subject %q; create one with CreateStream", subject)}
 }
 
 // streamByName finds a stream by its name.
@@ -628,7 +629,7 @@ func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
 				continue
 			}
 			if n >= len(of) || of[n].Leader != leader {
-				err = &Error{Code: wire.CodeNotLeader, Retriable: true,
+				err = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
 					Message: fmt.Sprintf("stream %s, partition %d is changing its leader", top.Streams[i].Name, n)}
 				p.Leader = 0
 				continue
@@ -688,7 +689,7 @@ func (c *Client) describeOne(ctx context.Context, m wire.Metadata) (Stream, erro
 		return Stream{}, err
 	}
 	if len(top.Streams) == 0 {
-		return Stream{}, unknownStream("there is no stream for %s", m.Name)
+		return Stream{}, &Error{Code: wire.CodeUnknownStream, Message: "there is no stream for " + m.Name}
 	}
 	return c.stream(&top.Streams[0]), nil
 }
@@ -787,8 +788,8 @@ func (c *Client) stream(info *wire.StreamInfo) Stream {
 	return out
 }
 
-func unknownStream(format string, args ...any) error {
-	return &Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(format, args...)}
+func unknownStream(format, stream string) error {
+	return &Error{Code: wire.CodeUnknownStream, About: About{Stream: stream}, Message: fmt.Sprintf(format, stream)}
 }
 
 var errStreamGone = errors.New("client: the stream was deleted")

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/errortext"
 )
 
 // ErrUnreachable means that the client finds the leader of a partition at no address. The client keeps trying, so this
@@ -24,7 +26,7 @@ func (c *Client) noteUnreachable(node uint64, why error) {
 	c.avoidLocked(node)
 	p := c.penalties[node]
 	first := p.unreachable == ""
-	p.unreachable = strings.TrimPrefix(why.Error(), "tidewire: ")
+	p.unreachable = errortext.Unprefixed(why, "tidewire")
 	c.penalties[node] = p
 	c.mu.Unlock()
 	if first {

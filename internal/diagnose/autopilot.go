@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
@@ -44,7 +43,7 @@ func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
 	about := func(step *adminv1.AutopilotStep) bool { return step.Node == n.Id }
 	steps := s.Autopilot.GetSteps()
 	for _, step := range steps {
-		if !about(step) || n.Reachable && step.Status == "waits" && strings.Contains(step.Reason, "has been down") { // it has just come back
+		if !about(step) || n.Reachable && step.Status == "waits" && step.Kind == "node-down" { // it has just come back
 			continue
 		}
 		level := levelNote

@@ -226,7 +226,7 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 		}
 	}
 	if failures.exits.Total > 0 {
-		if f.because("%s", failures.exits.lastExit()); s.leftBehind(c) {
+		if f.because("%s", f.lastExit(&failures.exits)); s.leftBehind(c) {
 			f.Do = nil
 			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
 				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls").

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -133,7 +133,7 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 			do("Fix the worker. To keep such records, give the queue a dead-letter subject, or store a NATS consumer's advisories in a stream.")
 		if t.continues() && t.exceeds(manyGivenUp, c) {
 			f.Level = LevelProblem
-		} else if t.Ago < FailureWindow && (t.Words != Terminated || t.exceeds(manyGivenUp, c)) {
+		} else if t.Ago < FailureWindow && (t.About.Detail != wire.DetailTerminated || t.exceeds(manyGivenUp, c)) {
 			f.Level = levelWarning
 		}
 		incomplete := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable })
@@ -204,8 +204,8 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 
 func explainRebalances(found *Findings, t *tally) *Finding {
 	f := found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
-		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period()).
-		because("%s Each time, partitions pause and uncommitted records are processed again.", t.lastExit())
+		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period())
+	f.because("%s Each time, partitions pause and uncommitted records are processed again.", f.lastExit(t))
 	if t.Reason == MemberLost && t.Session > 0 {
 		f.do("If its members keep running, raise session.timeout.ms, and keep heartbeat.interval.ms below a third of it.")
 	}
@@ -214,9 +214,10 @@ func explainRebalances(found *Findings, t *tally) *Finding {
 
 const sharedID = "Unless it has restarted, several members share that name or group.instance.id, and fence each other: give each its own."
 
-// lastExit says in a sentence how the last member has left a group.
-func (t *tally) lastExit() string {
+// lastExit returns a sentence for the finding that says how the last member has left a group.
+func (f *Finding) lastExit(t *tally) string {
 	if t.Reason == MemberReplaced {
+		f.sharedID = true
 		return "Member " + t.Words + " was replaced " + prose.Roughly(t.Ago) + " ago. " + sharedID
 	}
 	if t.Reason == MemberLost && t.Session > 0 {
@@ -239,7 +240,7 @@ func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.Consu
 			return false
 		}
 	}
-	return c.Speed == 0 && len(c.Members) > 0 && !strings.Contains(f.redelivered.Words, "connection of the member") &&
+	return c.Speed == 0 && len(c.Members) > 0 && f.redelivered.About.Detail != wire.DetailMemberLost &&
 		f.redelivered.within(c.MostIdle.GetIdle().AsDuration()) > 3*oldest
 }
 

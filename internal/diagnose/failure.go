@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // The kinds of failures that nodes count. They are label values of tidewire_failures_total.
@@ -75,6 +76,9 @@ type Cause struct {
 	Stream   uint64 `json:"stream,omitempty"`
 	Consumer string `json:"consumer,omitempty"`
 	Peer     uint64 `json:"peer,omitempty"`
+
+	// About is what a refusal concerns. Other kinds have at most a Detail. If a node counts several together, it has the last.
+	About wire.About `json:"about,omitzero"`
 }
 
 // Failure is what a node has counted for one cause.
@@ -83,7 +87,8 @@ type Failure struct {
 
 	// These describe the last occurrence.
 	Host    netip.Addr `json:"host,omitzero"`
-	Words   string     `json:"words,omitempty"`
+	Words   string     `json:"words,omitempty"`   // only for printing
+	Member  string     `json:"member,omitempty"`  // that has left its group
 	Filters []string   `json:"filters,omitempty"` // Words may quote a record with such a subject
 
 	Session time.Duration `json:"session,omitempty"` // the session timeout of a Kafka member
@@ -95,6 +100,22 @@ type Failure struct {
 	Ago    time.Duration `json:"ago"`              // since the last occurrence
 }
 
+// OfOldNode returns the failures of a node of version 0.2, with the fields that it does not send.
+func OfOldNode(failures []Failure) (all []Failure) {
+	for _, f := range failures {
+		switch f.Kind {
+		case Refused:
+			f.About = wire.AboutOldText(f.Words)
+		case Redelivered, Dropped, DeadLettered:
+			f.About.Detail = wire.AboutOldText(f.Words).Detail
+		case Rebalanced:
+			f.Member = f.Words
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
 // tally is the sum of failures, over nodes. It has the description of the newest. The zero value has none.
 type tally struct {
 	Failure
@@ -104,6 +125,7 @@ type tally struct {
 func (t *tally) add(f *Failure, node uint64) {
 	if t.Total == 0 || f.Ago < t.Ago {
 		t.Cause, t.Host, t.Session, t.Words, t.Ago = f.Cause, f.Host, f.Session, cmp.Or(f.Words, t.Words), f.Ago
+		t.Member = f.Member
 	}
 	t.Words, t.Total = cmp.Or(t.Words, f.Words), t.Total+f.Total
 	t.Counts = append(t.Counts, make([]uint64, max(len(f.Counts)-len(t.Counts), 0))...)

@@ -33,7 +33,8 @@ type Finding struct {
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
 	variant   string        // a change of it begins that time again
-	refusal   string        // the words of the refusal that it quotes
+	refusal   *Cause        // of the refusal that it quotes
+	sharedID  bool          // it says that members fence each other
 	early     bool          // it is a note until then
 	unsettles bool          // cluster status --wait waits for its end
 	left      time.Duration // until a disk that fills is full

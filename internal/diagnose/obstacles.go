@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,7 +18,7 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	if t := s.refusalOf(c); t != nil {
 		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), t.Words)
 		others := f.Do
-		f.Do, f.refusal = nil, t.Words
+		f.Do, f.refusal = nil, &t.Cause
 		f.do("Correct that, and restart the client if it has stopped retrying.")
 		if f.Kind == "consumer-stuck" || f.Kind == "consumer-full" { // the client may be that of another team, with the same name
 			f.Do = append(f.Do, others...)
@@ -102,28 +101,27 @@ func (s *Snapshot) unreached(c *adminv1.Consumer, st *Stream, n *Node) bool {
 // refusalOf returns a refusal that names a consumer, and continues or came when the consumer stopped; otherwise nil.
 func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
 	idle := c.MostIdle.GetIdle().AsDuration()
-	for _, t := range s.refusals() {
+	names := func(cause Cause) bool { return cause.About.Consumer == c.Name }
+	for _, t := range s.refusals(names) {
 		stopped := len(c.Members) == 0 && t.Ago < idle+leastPause
-		if t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String() && t.names(c.Name) && (stopped || t.continues()) {
+		if t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String() && names(t.Cause) && (stopped || t.continues()) {
 			return t
 		}
 	}
 	return nil
 }
 
-var consumerInText = regexp.MustCompile(`(?:group|consumer|queue) "?([^\s",:]*[^\s",:.])`)
-
-// names reports whether the last error is about a consumer.
-func (t *tally) names(consumer string) bool {
-	return strings.Contains(t.Words, consumer) &&
-		slices.ContainsFunc(consumerInText.FindAllStringSubmatch(t.Words, -1), func(m []string) bool { return m[1] == consumer })
+// quotes reports whether a finding about a consumer has such a refusal as its cause.
+func (f *Finding) quotes(t *tally) bool {
+	r := f.refusal
+	return r != nil && r.Reason == t.Reason && r.User == t.User && r.About.Consumer == t.About.Consumer
 }
 
 // leftBehind reports whether the last member of a group has left other groups of the same stream, at different times.
 func (s *Snapshot) leftBehind(c *adminv1.Consumer) bool {
 	own, steps := &s.failuresOf(c).exits, make(map[time.Duration]bool)
 	for _, other := range s.failing() {
-		if t := &other.exits; t.Words == own.Words && t.Stream == own.Stream && len(t.steps()) == 1 {
+		if t := &other.exits; t.Member == own.Member && t.Stream == own.Stream && len(t.steps()) == 1 {
 			steps[t.Ago/FailureStep] = true
 		}
 	}

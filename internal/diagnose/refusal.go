@@ -1,8 +1,8 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -27,24 +27,56 @@ const (
 	mostRefused = 32
 )
 
-// refusals returns the refusals of all nodes, the newest first.
-func (s *Snapshot) refusals() []*tally {
-	if s.refused == nil {
-		s.refused = new(tallies(s.Nodes, Refused, func(c Cause) Cause {
-			if c.User != "" { // each copy of an application may have its own name
-				c.Client = ""
-			}
-			return c
-		}))
+// refusals returns the refusals of all nodes, the newest first. Those that match are summed apart from the others.
+func (s *Snapshot) refusals(match func(Cause) bool) []*tally {
+	return tallies(s.Nodes, Refused, func(c Cause) Cause {
+		if !match(c) {
+			c.Kind = ""
+		}
+		if c.User != "" { // each copy of an application may have its own name
+			c.Client = ""
+		}
+		if c.About.Detail != wire.DetailStreamFull { // which is a finding about each stream
+			c.About.Stream = ""
+		}
+		c.About = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}
+		return c
+	})
+}
+
+// concerns reports whether a refusal names the target, or a subject or stream that belongs to it.
+func (s *Snapshot) concerns(c Cause, target Target) bool {
+	switch target.Kind {
+	case KindStream:
+		if st := s.Named[target.Name]; st != nil {
+			return c.inStream(st.Stream)
+		}
+		return slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return st.Name == target.Name && c.inStream(st) })
+	case KindSubject:
+		if c.About.Subject != "" {
+			return wire.Overlap(c.About.Subject, target.Name)
+		}
+		st := s.Named[c.About.Stream]
+		return c.Topic == target.Name || st != nil && overlap(st.Subjects, target.Name)
+	case KindConsumer:
+		return c.About.Consumer == target.Name
 	}
-	return *s.refused
+	return target.Kind == ""
+}
+
+// inStream reports whether a refusal names the stream, or else a subject that the stream captures.
+func (c Cause) inStream(st *adminv1.Stream) bool {
+	if name := cmp.Or(c.About.Stream, c.Topic); name != "" {
+		return name == st.Name
+	}
+	return c.About.Subject != "" && overlap(st.Subjects, c.About.Subject)
 }
 
 // examineRefusals reports the clients that the nodes refuse. The other findings must be in found, as they may be the cause.
 func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	var all Findings
-	for _, t := range s.refusals() {
-		concerns := about.Kind == "" || about.Kind != KindNode && strings.Contains(t.Words, about.Name) ||
+	for _, t := range s.refusals(func(c Cause) bool { return s.concerns(c, about) }) {
+		concerns := s.concerns(t.Cause, about) ||
 			t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).About() == about.String() })
 		// Many Kafka responses have no room for the reason.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
@@ -67,7 +99,7 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 
 // explains reports whether another finding has the cause of a refusal.
 func (s *Snapshot) explains(found Findings, t *tally) bool {
-	if slices.ContainsFunc(found, func(f Finding) bool { return f.refusal != "" && f.refusal == t.Words && f.patience == 0 }) {
+	if slices.ContainsFunc(found, func(f Finding) bool { return f.quotes(t) && f.patience == 0 }) {
 		return true
 	}
 	switch t.Reason {
@@ -77,15 +109,13 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 			t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).Unread != "" }) ||
 			t.Protocol == "" && found.has("connections-high")
 	case ReasonOther:
-		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return strings.Contains(f.Why, sharedID) })
+		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return f.sharedID })
 	case wire.CodeAuth.String():
-		return slices.ContainsFunc(s.expiring(), func(c Credential) bool { return c.Token != "" && strings.Contains(t.Words, c.Token) })
+		return t.About.Detail == wire.DetailTokenExpired &&
+			slices.ContainsFunc(s.expiring(), func(c Credential) bool { return c.Token != "" && !c.Ends.After(s.Now) })
 	}
 	return false
 }
-
-// Distrusts begins the words of a handshake that the client has ended.
-const Distrusts = "the client seems to reject the certificate of the node"
 
 // OffsetOutOfRange is a Kafka error. Its words concern only a stream that the client may read.
 const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
@@ -93,7 +123,7 @@ const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
 func (t *tally) mayLose() bool {
 	return t.Reason == ReasonSlowReader && t.Protocol == "nats" ||
-		t.Code == OffsetOutOfRange && strings.Contains(t.Words, "above the high watermark")
+		t.Code == OffsetOutOfRange && t.About.Detail == wire.DetailBeyondEnd
 }
 
 // misses reports whether a client keeps being refused because a stream is deleted.
@@ -101,12 +131,8 @@ func (s *Snapshot) misses(t *tally, st *adminv1.Stream) bool {
 	if t.Reason != wire.CodeUnknownStream.String() && t.Reason != ReasonNoResponders || s.Named[st.Name] != nil || !t.continues() {
 		return false
 	}
-	return t.Topic == st.Name || slices.ContainsFunc(streamInText.FindAllStringSubmatch(t.Words, -1), func(m []string) bool {
-		return m[1] == st.Name || overlap(st.Subjects, m[1])
-	})
+	return t.inStream(st)
 }
-
-var streamInText = regexp.MustCompile(`(?:"|captures )([^\s",]+)`)
 
 // who names the client of a refusal.
 func (t *tally) who() string {
@@ -141,7 +167,7 @@ func explainRefusal(found *Findings, level string, t *tally) {
 		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
 	switch t.Reason {
 	case ReasonTLS:
-		if strings.HasPrefix(t.Words, Distrusts) {
+		if t.About.Detail == wire.DetailDistrusted {
 			f.do("Give the client the ca.crt of this cluster. Check that it dials a name or address in the node's certificate, and its clock.")
 			return
 		}
@@ -152,11 +178,11 @@ func explainRefusal(found *Findings, level string, t *tally) {
 		f.do("Start the service that should reply, or correct the subject. If a stream should store it, "+
 			"add it to the subjects of one:", "stream", "ls")
 	case wire.CodeOverloaded.String():
-		if strings.HasPrefix(t.Words, "no leader") {
+		if t.About.Detail == wire.DetailNoLeader {
 			f.do("The client retries until the partition has a leader. See whether all nodes run:", "cluster", "status")
 			return
 		}
-		if strings.Contains(t.Words, "limit of open files") {
+		if t.About.Detail == wire.DetailOutOfFiles {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
 		}
 		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").do("See the usual causes:", "explain", t.Reason)
@@ -170,7 +196,7 @@ func explainRefusal(found *Findings, level string, t *tally) {
 				"Find out where its offset came from, and seek it to the time of the last record that it has processed.")
 			return
 		}
-		if strings.HasSuffix(t.Words, "consumer not found") {
+		if t.About.Detail == wire.DetailNoConsumer {
 			f.do("Create the consumer again. Somebody has deleted it, or it had no client for its inactive_threshold.")
 			return
 		}

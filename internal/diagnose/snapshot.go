@@ -35,7 +35,6 @@ type Snapshot struct {
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
 	byConsumer map[string]*consumerFailures // the same for failing
-	refused    *[]*tally                    // and for refusals
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 	Withheld map[uint64]bool // the streams with consumers that the user may not see

@@ -201,7 +201,7 @@ func (s *Snapshot) examineDeleted(found *Findings, st *adminv1.Stream) *Finding 
 	}
 	f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
 		do("Bring it back:", "stream", "undelete", "--id", st.Id)
-	for _, t := range s.refusals() {
+	for _, t := range s.refusals(func(c Cause) bool { return c.inStream(st) }) {
 		if s.misses(t, st) {
 			f.Level = LevelProblem
 			return f.because("The %s still needs it, and was refused %s ago.", t.who(), prose.Roughly(t.Ago)).do("Or stop its clients.")

@@ -29,19 +29,19 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
 	case failures.replaced.continues():
-		f.because("Its members keep being replaced. %s", failures.replaced.lastExit()).
+		f.because("Its members keep being replaced. %s", f.lastExit(&failures.replaced)).
 			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
 		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
-			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, failures.exits.lastExit()).
+			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, f.lastExit(&failures.exits)).
 			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:",
 				"consumer", "show", c.Name)
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()):
 		f.because("Its members keep joining and exiting without a commit there, "+
 			"so they probably crash on the record at offset %d or soon after it. %s",
-			offset, failures.exits.lastExit())
+			offset, f.lastExit(&failures.exits))
 	case len(c.Members) == 0:
 		f.because("Its workers keep exiting without an ack.").lastError(&failures.redelivered)
 	case c.Queue == nil && p.Owner != "" && len(stuck) > 1 && c.Speed == 0:

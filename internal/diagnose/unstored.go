@@ -1,11 +1,11 @@
 package diagnose
 
 import (
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -73,15 +73,12 @@ func (s *Snapshot) unstored() []*tally {
 	return append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...)
 }
 
-var fullInText = regexp.MustCompile(`^Publish to stream (\S+): maximum (?:messages|bytes) exceeded$`)
-
 // explainFull adds a NATS stream that refuses publishes at its limit, and reports whether the refusal is about that.
 func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
-	m := fullInText.FindStringSubmatch(t.Words)
-	if m == nil || s.Named[m[1]] == nil {
+	st := s.Named[t.About.Stream]
+	if t.About.Detail != wire.DetailStreamFull || st == nil {
 		return false
 	}
-	st := s.Named[m[1]]
 	if !slices.ContainsFunc(*found, func(f Finding) bool { return f.About == st.About() }) {
 		found.add(LevelProblem, "stream-full", st.About(), "Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
 			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),

@@ -214,7 +214,7 @@ var (
 		"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)"}
 	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
 	// names no nodes and no cause.
-	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: wire.About{Detail: wire.DetailStarting},
 		Message: "this node cannot check permissions, because it has not caught up with a leader of the catalog since its start: " +
 			"try again, or use another node. If this lasts, start the nodes that are down, and read the node logs"}
 )

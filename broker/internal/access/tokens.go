@@ -49,7 +49,8 @@ func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
 }
 
 func errExpired(t *cluster.Token) error {
-	return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s expired on %s UTC: make a new one with `tidewire token create`",
+	return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailTokenExpired}, Message: fmt.Sprintf(
+		"the token %s expired on %s UTC: make a new one with `tidewire token create`",
 		t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
 }
 
@@ -145,7 +146,8 @@ func validIn(a *cluster.Access, id *auth.Identity, now time.Time) error {
 	case t == nil:
 		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s was revoked", id.Token)}
 	case now.UnixMilli() >= t.Expires:
-		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
+		return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailTokenExpired},
+			Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
 	}
 	return nil
 }

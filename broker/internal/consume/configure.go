@@ -148,7 +148,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 		p.changes = differences(has, &p.config)
 	}
 	taken := func(format string, args ...any) error {
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(format, args...)}
+		return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: q.Consumer}, Message: fmt.Sprintf(format, args...)}
 	}
 	switch other := a.otherFilterLocked(q); {
 	case p.changes != "" && who.Intent == scope.ToCreate:
@@ -164,7 +164,7 @@ func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []State) (p j
 		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
 	case c != nil && c.Config.DeadLetter == p.config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
 	case dead != "" && q.Join == wire.JoinDeclare && a.consumers.Catalog.State().StreamOf(dead) == nil:
-		err = &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
+		err = &wire.Error{Code: wire.CodeNoDeadLetters, About: wire.About{Subject: dead, Consumer: q.Consumer}, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
 		err = &raft.NotLeaderError{Group: a.part.Group}
@@ -193,10 +193,10 @@ func checkIdentity(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error
 			"consumer %q was removed while this member was away: restart the application to create it again", q.Consumer)}
 	case has == nil:
 	case has.Kind != q.Config.Kind:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+		return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: q.Consumer}, Message: fmt.Sprintf(
 			"consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])}
 	case q.Join != wire.JoinDeclare && !slices.Equal(has.Filters, q.Config.Filters):
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+		return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: q.Consumer}, Message: fmt.Sprintf(
 			"consumer %q has the filter %q, not %q: start the application with that, or with another name", q.Consumer, has.Filters, q.Config.Filters)}
 	}
 	return nil

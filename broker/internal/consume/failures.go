@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // failure describes a failure of the group's consumer. words is the error of a worker.
@@ -30,6 +31,9 @@ func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
 	if count > 0 {
 		f := g.failure(diagnose.Redelivered, words)
 		f.Total = count
+		if words == consumers.ReasonMemberLost {
+			f.About.Detail = wire.DetailMemberLost
+		}
 		g.partition.consumers.Failures.Add(f)
 	}
 }

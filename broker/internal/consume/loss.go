@@ -115,7 +115,8 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	if !env.CoversAll(a.part.Stream(), g.filters) {
 		message += " (some may not match its filter)"
 	}
-	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message}
+	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message,
+		About: a.part.About("").Or(wire.About{Consumer: g.consumer.Name})}
 }
 
 // notedLocked takes a member's word that its program knows of the lost records below an offset.

@@ -208,6 +208,7 @@ func (cs *Consumers) byLeader(ctx context.Context, open []*openOffset) map[raft.
 
 // NoLeader returns the retriable error for a partition whose offsets are not known.
 func NoLeader(st *cluster.Stream, partition uint32) *wire.Error {
-	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+	about := wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailNoLeader}
+	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, About: about, Message: fmt.Sprintf(
 		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}
 }

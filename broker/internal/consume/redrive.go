@@ -41,6 +41,7 @@ type redriveAnswer struct {
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
 	Bits       wire.ErrorBits
+	About      wire.About `json:",omitzero"`
 }
 
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
@@ -51,7 +52,8 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 	}
 	st := state.StreamOf(r.DeadLetter)
 	if st == nil {
-		return out, cluster.UnknownStream(r.DeadLetter, "does not exist: no stream captures this subject of dead letters")
+		return out, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: r.DeadLetter},
+			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject of dead letters", r.DeadLetter)}
 	}
 	led := make(map[uint32]bool)
 	for _, server := range cs.peers.Everyone(state) {
@@ -70,7 +72,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		}
 		switch {
 		case did.Error != "":
-			return out, &wire.Error{Code: did.Code, Bits: did.Bits, Message: did.Error}
+			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
 		case r.Count <= 0 && !r.Check:
 			if !did.More {
 				cs.endRedrive(ctx, r)
@@ -98,7 +100,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *api.Redrive) (out redri
 		if err := Of(p).redrive(ctx, &left, &out); err != nil {
 			out.Error, out.Code = err.Error(), wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
-				out.Code, out.Bits = we.Code, we.Bits
+				out.Code, out.Bits, out.About = we.Code, we.Bits, we.About
 				if we == err {
 					out.Error = we.Message
 				}

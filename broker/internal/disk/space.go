@@ -168,8 +168,12 @@ func (d DiskState) RoomForLogs(logs int, segmentBytes int64) bool {
 
 // Refusal is the error for a client whose request would use the disk.
 func (s *Space) Refusal() error {
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),
+	e := &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),
 		Message: s.state().Why() + "; nothing is stored until then"}
+	if s.Stays.Load() {
+		e.Detail = wire.DetailDiskFull
+	}
+	return e
 }
 
 // DiskState is the state of the disk.

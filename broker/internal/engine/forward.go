@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -24,7 +25,8 @@ type forwardRequest struct {
 func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []byte) error {
 	st := en.Catalog.State().StreamOf(subject)
 	if st == nil {
-		return cluster.UnknownStream(subject, "does not exist: no stream captures this subject")
+		return &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: subject},
+			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject", subject)}
 	}
 	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
 	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
@@ -68,7 +69,8 @@ func (c *Caller) mayJoin(t *tenure, name string, keys, topics []string) error {
 	slices.Sort(all)
 	all = slices.Compact(all)
 	if err := c.engine.readsTopics(c.May, slices.Values(all)); err != nil {
-		return deniedGroup(name, err)
+		own := c.engine.readsTopics(c.MayUnaudited, slices.Values(topics)) // the client may not know the other topics
+		return env.Concerning(deniedGroup(name, err), env.AboutOf(own))
 	}
 	for _, key := range keys {
 		added := slices.DeleteFunc(slices.Clone(all), func(topic string) bool { return slices.Contains(t.Subscribed(name, topic), key) })
@@ -146,7 +148,7 @@ func (c *Caller) MayShareGroup(name string, st *cluster.Stream) error {
 	if err := c.engine.readsTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
 		return err
 	}
-	return &auth.DeniedError{Identity: c.id.String(), Action: "use the consumer", Resource: name,
+	return &auth.DeniedError{Identity: c.id.String(), Action: scope.UseConsumer, Resource: name,
 		Advice: "it is a Kafka group that also reads topics which this client may not read; choose another name"}
 }
 

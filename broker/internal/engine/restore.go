@@ -27,10 +27,12 @@ import (
 func restoringError(st *cluster.Stream) error {
 	if st.Mirror != nil {
 		return &wire.Error{Code: wire.CodeUnsupported,
-			Message: fmt.Sprintf("stream %q is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`", st.Name)}
+			About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(
+				"stream %q is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`", st.Name)}
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Message: fmt.Sprintf("stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
+		About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(
+			"stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
 }
 
 // restoreAnswer is what the leader of a partition answers to api.Restore.

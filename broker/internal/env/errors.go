@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -73,7 +73,7 @@ func ToWire(err error) *wire.Error {
 		stream     *cluster.StreamError
 	)
 	make := func(code wire.Code, retriable bool) *wire.Error {
-		e := &wire.Error{Code: code, Message: err.Error()}
+		e := &wire.Error{Code: code, Message: err.Error(), About: AboutOf(err)}
 		if retriable {
 			e.Bits = wire.ErrorRetriable
 		}
@@ -81,6 +81,10 @@ func ToWire(err error) *wire.Error {
 	}
 	switch {
 	case errors.As(err, &we):
+		if about := we.Or(AboutOf(err)); about != we.About {
+			we = new(*we) // others may share it
+			we.About = about
+		}
 		return we
 	case errors.As(err, &full):
 		e := make(wire.CodeOverloaded, true)
@@ -120,7 +124,7 @@ func ToWire(err error) *wire.Error {
 		return &wire.Error{Code: wire.CodeWrongOffset, Value: uint64(offset.Next),
 			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
 	case errors.As(err, &key):
-		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: strings.TrimPrefix(key.Error(), "raft: ")}
+		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: errortext.Unprefixed(key, "raft")}
 	case errors.As(err, &duplicate):
 		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
 	case errors.Is(err, raft.ErrRepeatedID):
@@ -148,7 +152,7 @@ func ToWire(err error) *wire.Error {
 
 	case sys.OutOfFiles(err):
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(sys.OpenFileLimit()),
-			Message: "this node is out of file descriptors: raise its limit of open files"}
+			About: wire.About{Detail: wire.DetailOutOfFiles}, Message: "this node is out of file descriptors: raise its limit of open files"}
 
 	case errors.Is(err, cluster.ErrUnknownNode):
 		return make(wire.CodeDenied, true) // the node may have joined a moment ago
@@ -200,7 +204,7 @@ func (env *Env) Undecided(partly bool, err error) error {
 	if err == nil || !mayBeDone {
 		return err
 	}
-	return &wire.Error{Code: wire.CodeUnknownOutcome,
+	return &wire.Error{Code: wire.CodeUnknownOutcome, About: AboutOf(err),
 		Message: "the change may have been made, or a part of it: look before you repeat it: " + env.WireError(err).Message}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -21,6 +22,7 @@ const (
 
 	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
 	mostOfUser = 32  // refusals with a client's name; a user's further ones are counted without it
+	mostApart  = 16  // refusals that are kept apart by what they concern; a user's further ones are not
 	mostText   = 512 // bytes
 	logPause   = time.Minute
 )
@@ -30,12 +32,23 @@ type Book struct {
 	mu      sync.Mutex // its holder takes no other lock
 	entries map[diagnose.Cause]*entry
 	kinds   map[string]*list.List // of *entry, the most recent first
-	ofUser  map[string]int        // refusals
+	ofUser  map[share]int         // refusals
 	totals
 }
 
+// share is the refusals of a user that are kept apart by the names in their About, or the others.
+type share struct {
+	user  string
+	named bool
+}
+
+func shareOf(c *diagnose.Cause) share {
+	return share{c.User, c.About != wire.About{Detail: c.About.Detail}}
+}
+
 type entry struct {
-	diagnose.Failure // without Counts and Ago
+	diagnose.Failure                // without Counts and Ago
+	key              diagnose.Cause // its About lacks what may differ between the occurrences
 	place            *list.Element
 	counts           [steps]uint64 // a ring, which ends at the step of last
 	last, logged     time.Time
@@ -52,6 +65,7 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	}
 	count := max(f.Total, 1)
 	f.Client, f.Topic, f.Words = cut(f.Client, 2*mostText), cut(f.Topic, 2*mostText), cut(f.Words, 2*mostText)
+	f.About = withNames(f.About, func(name string) string { return cut(name, mostText) })
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -66,7 +80,10 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	e.Total, e.Host, e.Session, e.last = e.Total+count, f.Host, f.Session, now
 	e.Stored = earliest(e.Stored, f.Stored)
 	if f.Words != "" && f.Words != e.Words {
-		e.Words, e.Filters = strings.Clone(f.Words), f.Filters
+		e.Words, e.Filters, e.Member = strings.Clone(f.Words), f.Filters, strings.Clone(cut(f.Member, 2*mostText))
+	}
+	if f.Words != "" && f.About != e.About {
+		e.About = withNames(f.About, strings.Clone)
 	}
 	if log = now.Sub(e.logged) >= logPause; log {
 		e.logged = now
@@ -77,10 +94,16 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 // entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
 func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
-		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[string]int)
+		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[share]int)
+	}
+	c.About.Partition, c.About.HasPartition = 0, false
+	if c.Kind != diagnose.Refused {
+		c.About = wire.About{}
+	} else if b.entries[c] == nil && b.ofUser[share{c.User, true}] >= mostApart {
+		c.About = wire.About{Detail: c.About.Detail}
 	}
 	e := b.entries[c]
-	if e == nil && c.Kind == diagnose.Refused && b.ofUser[c.User] >= mostOfUser {
+	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
 		c.Client, c.Topic = "", ""
 		e = b.entries[c]
 	}
@@ -101,20 +124,21 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 		e.logged = oldest.logged // so ever new causes cannot fill the log
 		b.removeLocked(oldest)
 	}
-	c.Client, c.Topic = strings.Clone(c.Client), strings.Clone(c.Topic)
-	e.Cause, e.place, b.entries[c] = c, order.PushFront(e), e
+	c.Client, c.Topic, c.About = strings.Clone(c.Client), strings.Clone(c.Topic), withNames(c.About, strings.Clone)
+	e.Cause, e.key, e.place, b.entries[c] = c, c, order.PushFront(e), e
 	if c.Kind == diagnose.Refused {
-		b.ofUser[c.User]++
+		b.ofUser[shareOf(&c)]++
 	}
 	return e
 }
 
 func (b *Book) removeLocked(e *entry) {
-	delete(b.entries, e.Cause)
+	delete(b.entries, e.key)
 	b.kinds[e.Kind].Remove(e.place)
 	if e.Kind == diagnose.Refused {
-		if b.ofUser[e.User]--; b.ofUser[e.User] == 0 {
-			delete(b.ofUser, e.User)
+		of := shareOf(&e.key)
+		if b.ofUser[of]--; b.ofUser[of] == 0 {
+			delete(b.ofUser, of)
 		}
 	}
 }
@@ -147,6 +171,7 @@ func (b *Book) Recent() []diagnose.Failure {
 	for i := range all {
 		f := &all[i]
 		f.Client, f.Topic, f.Words = Shown(f.Client), Shown(f.Topic), Shown(f.Words)
+		f.Member, f.About = Shown(f.Member), withNames(f.About, Shown)
 	}
 	slices.SortFunc(all, func(a, b diagnose.Failure) int { return cmp.Compare(a.Ago, b.Ago) })
 	return all
@@ -174,6 +199,11 @@ func (b *Book) copies() (all []diagnose.Failure) {
 		}
 	}
 	return all
+}
+
+func withNames(a wire.About, change func(string) string) wire.About {
+	a.Stream, a.Subject, a.Consumer = change(a.Stream), change(a.Subject), change(a.Consumer)
+	return a
 }
 
 func cut(text string, most int) string { return text[:min(len(text), most)] }

@@ -12,10 +12,11 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func denied(user, client, words string) diagnose.Failure {
-	return Refusal("kafka", &auth.Identity{Name: user}, client, "DENIED", words)
+	return Refusal("kafka", &auth.Identity{Name: user}, client, "DENIED", words, wire.About{})
 }
 
 func dropped(consumer string, stored int64) diagnose.Failure {
@@ -74,7 +75,7 @@ func TestDroppedRecordsStayForADay(t *testing.T) {
 func TestRoutineErrorsDoNotCount(t *testing.T) {
 	var b Book
 	for _, reason := range []string{"NOT_LEADER", "KEY_CHANGED", "STREAM_EXISTS", "made up", "UNKNOWN_STREAM"} {
-		b.Add(Refusal("http", new(auth.Identity), "", reason, ""))
+		b.Add(Refusal("http", new(auth.Identity), "", reason, "", wire.About{}))
 	}
 	if b.StreamsChanged(); len(b.Recent()) != 0 || len(b.Totals()) != 1 {
 		t.Errorf("got %+v, %v", b.Recent(), b.Totals())
@@ -123,5 +124,37 @@ func TestTokensAreHidden(t *testing.T) {
 	b.Add(denied("shop", token.String(), "no stream captures "+token.String()))
 	if got := fmt.Sprint(b.Recent()); strings.Contains(got, token.Secret) {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestRefusalsKeepWhatTheyConcern(t *testing.T) {
+	var b Book
+	for i := range 1000 {
+		f := denied("shop", "app", "no")
+		f.About = wire.About{Stream: "pay", Partition: uint32(i), HasPartition: true}
+		b.Add(f)
+		f.About = wire.About{Subject: fmt.Sprint("orders.", i)}
+		b.Add(f)
+	}
+	totals := make(map[string]uint64)
+	for _, f := range b.Recent() {
+		totals[f.Client+" "+f.About.Stream+f.About.Subject] = f.Total
+	}
+	if len(totals) != mostApart+1 || totals["app pay"] != 1000 || totals["app orders.999"] != 1001-mostApart {
+		t.Errorf("got %v", totals)
+	}
+	if b.Forget(func(*diagnose.Cause) bool { return true }); len(b.entries)+len(b.ofUser) > 0 {
+		t.Errorf("%v and %v stay", b.entries, b.ofUser)
+	}
+}
+
+func TestTerminationIsSavedAsBefore(t *testing.T) {
+	var b, restarted Book
+	f := dropped("mail", 0)
+	f.Words, f.About.Detail = diagnose.Terminated, wire.DetailTerminated
+	b.Add(f)
+	restarted.Restore(b.Save())
+	if got := restarted.Recent(); strings.Contains(string(b.Save()), "about") || len(got) != 1 || got[0].About != f.About {
+		t.Errorf("%s is restored as %+v", b.Save(), got)
 	}
 }

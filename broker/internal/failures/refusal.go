@@ -28,9 +28,9 @@ func isCounted(c *diagnose.Cause) bool {
 
 // Refusal describes an error that a client gets. The front end that sends the error adds it, and a gateway's own
 // session does not, so each counts once. protocol is empty if the client has not said anything yet.
-func Refusal(protocol string, id *auth.Identity, client, reason, words string) diagnose.Failure {
+func Refusal(protocol string, id *auth.Identity, client, reason, words string, about wire.About) diagnose.Failure {
 	return diagnose.Failure{Host: id.Remote.Addr(), Words: words,
-		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: reason, Protocol: protocol, User: id.Name, Client: client}}
+		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: reason, Protocol: protocol, User: id.Name, Client: client, About: about}}
 }
 
 // StreamsChanged forgets the requests for unknown streams, because many applications look for a stream before they create it.

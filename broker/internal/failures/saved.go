@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // saved is the count of the records that a queue has dropped or dead-lettered. It has no error of a worker, because an
@@ -31,7 +32,7 @@ func (b *Book) Save() []byte {
 		}
 		for place := b.kinds[kind].Back(); place != nil; place = place.Prev() {
 			e := place.Value.(*entry)
-			all = append(all, saved{e.Cause, e.Total, e.Stored, e.last, e.Words == diagnose.Terminated})
+			all = append(all, saved{e.key, e.Total, e.Stored, e.last, e.About.Detail == wire.DetailTerminated})
 		}
 	}
 	b.mu.Unlock()
@@ -56,7 +57,7 @@ func (b *Book) Restore(text []byte) {
 		}
 		if e := b.entryLocked(s.Cause, time.Now().Add(-max(time.Since(s.Last), 0))); e != nil {
 			if e.Total, e.Stored = e.Total+s.Total, earliest(e.Stored, s.Stored); s.Terminated {
-				e.Words = diagnose.Terminated
+				e.Words, e.About.Detail = diagnose.Terminated, wire.DetailTerminated
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/cluster"
@@ -177,7 +178,7 @@ func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.Revoke
 		r.KeyId = "" // it may be a secret by mistake, and the audit log takes the request from here
 	}
 	if a.manager.Certs == nil {
-		return nil, admin.ErrNoCertificates
+		return nil, env.Concerning(admin.ErrNoCertificates, wire.About{Detail: wire.DetailNoCertificates})
 	}
 	var down []uint64
 	up := a.manager.peers.ConnectedServers()

@@ -64,7 +64,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 
 // addTroubles adds the parts of a status that only findings need.
 func (mg *Manager) addTroubles(s *placement.NodeStatus) {
-	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
+	s.Failures, s.HasAbout = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...), true
 	s.Budgets = mg.keyBudgets()
 	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()

@@ -232,5 +232,5 @@ func TestClientWithAnotherCA(t *testing.T) {
 		}
 		elapse(diagnose.FailureStep)
 	}
-	wantFinding(t, n, "client-refused", diagnose.Distrusts, "ca.crt")
+	wantFinding(t, n, "client-refused", "the client seems to reject the certificate of the node", "ca.crt")
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -168,11 +167,11 @@ func (ps *Peers) forgotten(m *memory) string {
 }
 
 // isOldCopy reports whether the catalog of this node or of another one refuses this node as an old copy. Older builds
-// say that only in the text.
+// send no Value.
 func isOldCopy(refusal error) bool {
 	we, ok := errors.AsType[*wire.Error](refusal)
 	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy ||
-		ok && we.Code == wire.CodeDenied && strings.Contains(we.Message, "restored from an old copy")
+		ok && we.Code == wire.CodeDenied && we.Detail == wire.DetailOldCopy
 }
 
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or

@@ -44,6 +44,7 @@ type NodeStatus struct {
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 
+	HasAbout bool `json:"has_about,omitempty"` // Failures name what they concern; older versions have only words
 	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes; older versions do not send it
 
 	CatalogUnheard []raft.ServerID `json:"catalog_unheard,omitempty"` // see raft.Group.Doubt

@@ -92,7 +92,7 @@ func (p *Partition) skippedError(from uint64, l cluster.Loss) error {
 	if l.Cause == cluster.LostCorruptAtSource {
 		message = fmt.Sprintf("%v: offsets %d to %d were corrupt, so the restored backup lacks them", p, l.Start, l.End-1)
 	}
-	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, Message: message}}
+	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message}}
 }
 
 // MayLeaveOut returns nil if corrupt records may become an ordinary gap: no replica has a good copy, and an operator

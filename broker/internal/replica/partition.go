@@ -172,7 +172,8 @@ func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
 		return high, nil
 	case wire.FromOffset:
 		if start.Value > high {
-			return 0, &wire.Error{Code: wire.CodeOffsetRange, Value: high, Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, high)}
+			return 0, &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
+				Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, high)}
 		}
 		return max(first, start.Value), nil
 	case wire.FromTime:

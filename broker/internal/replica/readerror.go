@@ -54,7 +54,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 	}
 	rs := p.replicas
 	told := func(code wire.Code, value uint64, format string, args ...any) *wire.Error {
-		return &wire.Error{Code: code, Value: value, Message: p.String() + ": " + fmt.Sprintf(format, args...)}
+		return &wire.Error{Code: code, Value: value, About: p.About(""), Message: p.String() + ": " + fmt.Sprintf(format, args...)}
 	}
 	damage := p.NoteDamage(err)
 	object, inObject := errors.AsType[*tier.DamageError](err)
@@ -101,15 +101,20 @@ func (p *Partition) NoteDamage(err error) *storage.CorruptError {
 	return damage
 }
 
+// About names the partition in an error, for a client that may see its stream.
+func (p *Partition) About(detail wire.Detail) wire.About {
+	return wire.About{Stream: p.Stream().Name, Partition: p.Number, HasPartition: true, Detail: detail}
+}
+
 // DeletedError is the error for an offset below the start of the log.
 func (p *Partition) DeletedError(at uint64) error {
 	start := p.Start()
-	return &ReadError{Deleted, at, max(at, start), &wire.Error{Code: wire.CodeOffsetRange, Value: start,
+	return &ReadError{Deleted, at, max(at, start), &wire.Error{Code: wire.CodeOffsetRange, Value: start, About: p.About(""),
 		Message: fmt.Sprintf("%v: the log begins at offset %d: retention has deleted the records before", p, start)}}
 }
 
 // BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the watermark.
 func (p *Partition) BeyondError(offset, high uint64) error {
-	return &wire.Error{Code: wire.CodeOffsetRange, Value: high,
+	return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
 		Message: fmt.Sprintf("%v: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", p, offset, high)}
 }

@@ -33,6 +33,9 @@ func Reaches(filters []string, st *cluster.Stream) bool {
 	})
 }
 
+// UseConsumer and SeeConsumer are the actions of a denial whose resource is a consumer.
+const UseConsumer, SeeConsumer auth.Action = "use the consumer", "see the consumer"
+
 // Rights returns an error if one client lacks a right. It must not block.
 type Rights = func(action auth.Action, resource string, subjects ...string) error
 
@@ -49,7 +52,7 @@ func Authorize(may Rights, name string, has, next *Consumer) error {
 	case !ok:
 		return err
 	case denied.Action == auth.Read: // the client may not see the consumer, so only the audit log names the subject
-		return &auth.DeniedError{Identity: denied.Identity, Action: "use the consumer", Resource: name,
+		return &auth.DeniedError{Identity: denied.Identity, Action: UseConsumer, Resource: name,
 			Advice: "it needs the permission read on all that the consumer reads, which an administrator can give with `tidewire acl allow`"}
 	}
 	explained := *denied // the client has not named the subject, so the error says why it matters

@@ -30,6 +30,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -80,7 +81,7 @@ func (a *Admin) call(ctx context.Context, method string, request, reply any) err
 		switch err = a.callAt(ctx, address, method, request, reply); {
 		case err == nil:
 			return nil
-		case transient(err):
+		case retriable(err):
 			last = err
 		case ctx.Err() == nil && status.Code(err) != codes.DeadlineExceeded: // the node's timer may fire first
 			return clientError(err)
@@ -102,11 +103,11 @@ func (a *Admin) callAt(ctx context.Context, address, method string, request, rep
 			return err
 		}
 		conn.ResetConnectBackoff()
-		info := errorInfo(err)
+		info := errorinfo.Decode(err)
 		a.mu.Lock()
-		a.named[address] = link.AdminAddress(address, info.GetMetadata()["address"])
+		a.named[address] = link.AdminAddress(address, info.Address)
 		a.mu.Unlock()
-		if !first || info.GetReason() != link.AdminElsewhere {
+		if !first || info.Reason != link.AdminElsewhere {
 			return err
 		}
 	}

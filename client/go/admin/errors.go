@@ -3,13 +3,12 @@ package admin
 import (
 	"errors"
 	"fmt"
-	"strconv"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,19 +22,9 @@ func invalid(format string, args ...any) error {
 	return &client.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(format, args...)}
 }
 
-// errorInfo returns the ErrorInfo of a gRPC error, or nil.
-func errorInfo(err error) *errdetails.ErrorInfo {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info
-		}
-	}
-	return nil
-}
-
-// transient reports whether a call may succeed later.
-func transient(err error) bool {
-	return status.Code(err) == codes.Unavailable || errorInfo(err).GetReason() == wire.CodeOverloaded.String()
+// retriable reports whether a call may succeed later.
+func retriable(err error) bool {
+	return status.Code(err) == codes.Unavailable || errorinfo.Decode(err).Code == wire.CodeOverloaded
 }
 
 // endedBy returns the error that has stopped the retries, with the last failure if there was one.
@@ -52,15 +41,13 @@ func clientError(err error) error {
 	if !ok {
 		return err
 	}
-	info := errorInfo(err)
-	for _, own := range []error{ErrUnknownConsumer, errChanged} {
-		if info.GetReason() == own.Error() {
-			return fmt.Errorf("%w: %s", own, st.Message())
-		}
+	info := errorinfo.Decode(err)
+	if own := map[string]error{"UNKNOWN_CONSUMER": ErrUnknownConsumer, "ETAG_MISMATCH": errChanged}[info.Reason]; own != nil {
+		return fmt.Errorf("%w: %s", own, st.Message())
 	}
-	if code, ok := wire.CodeNamed(info.GetReason()); ok {
-		limit, _ := strconv.ParseUint(info.Metadata["limit"], 10, 64) // most errors have none
-		return &client.Error{Code: code, Message: st.Message(), Retriable: transient(err), Value: limit}
+	if info.Code != 0 {
+		return &client.Error{Code: info.Code, Message: st.Message(), Retriable: retriable(err), Value: info.Value,
+			Transient: info.Transient(), About: info.About}
 	}
 	switch st.Code() {
 	case codes.InvalidArgument:

@@ -285,7 +285,7 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 		return nil, nil, nil, s.notFound(ctx, name, stream, silent)
 	}
 	if found = usable(s.rightsOf(calls.Caller(ctx)), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
-		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
+		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: scope.SeeConsumer, Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
 		if why == toChange {
 			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the permission publish on all that it writes"
 		}
@@ -376,7 +376,8 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	case start.From == wire.FromOffset && len(found) > 1:
 		return nil, badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
 	case start.From == wire.FromOffset && start.Value > found[0].High: // another node's refusal would come without its code
-		return nil, &wire.Error{Code: wire.CodeOffsetRange, Value: found[0].High, Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, found[0].High)}
+		return nil, &wire.Error{Code: wire.CodeOffsetRange, Value: found[0].High, About: wire.About{Detail: wire.DetailBeyondEnd},
+			Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, found[0].High)}
 	}
 	moved, err := changeAll(ctx, all, change, found) // nothing moves if the place does not exist in one of the partitions
 	if err == nil && !r.ValidateOnly {

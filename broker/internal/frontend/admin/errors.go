@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,8 +14,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -41,7 +43,9 @@ func (f *failure) Error() string { return f.message }
 
 // badField refuses a request because of the value of a field.
 func badField(field, format string, args ...any) error {
-	return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, field, field + ": " + fmt.Sprintf(format, args...)}
+	what := strings.ToValidUTF8(fmt.Sprintf(format, args...), "\uFFFD")
+	f := &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, field, field + ": " + what}
+	return &calls.RequestError{Err: f, Details: map[string]string{"what": what}}
 }
 
 // status turns an error into the one that the caller gets. No other function does that.
@@ -56,8 +60,11 @@ func (s *Server) status(method string, request any, err error) error {
 		}
 		f = ours(err)
 	}
-	var we *wire.Error
+	we := &wire.Error{About: env.AboutOf(err)}
 	var more map[string]string
+	if about, ok := errors.AsType[calls.AboutRequest](err); ok {
+		more = about.Metadata()
+	}
 	if f == nil {
 		told := s.gate.Explain(method, err)
 		switch told.Code {
@@ -69,19 +76,15 @@ func (s *Server) status(method string, request any, err error) error {
 		we, more = told.Wire, told.Metadata
 		f = &failure{explain.Wire(uint16(we.Code)), we.Code.String(), told.Code, told.Field, we.Message}
 	}
-	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: map[string]string{"id": f.id.String()}}
+	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: errorinfo.Metadata(we)}
+	info.Metadata["id"] = f.id.String()
 	maps.Copy(info.Metadata, more)
 	details := []protoadapt.MessageV1{info, help(f.id)}
 	if f.field != "" {
 		details = append(details, violation(f.field, f.message))
 	}
-	if we != nil {
-		if we.Value != 0 {
-			info.Metadata["limit"] = strconv.FormatUint(we.Value, 10)
-		}
-		if we.Retriable() {
-			details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(max(we.RetryAfter, 10*time.Millisecond))})
-		}
+	if we.Retriable() {
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(max(we.RetryAfter, 10*time.Millisecond))})
 	}
 	if f.field == "" && f.code == codes.InvalidArgument {
 		details = append(details, violation(fieldOf(request, err), f.message))

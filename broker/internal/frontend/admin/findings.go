@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -44,7 +45,7 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 	return out, nil
 }
 
-// unresolved is the failure for a name that means nothing, or several things. A line break parts what is wrong from what helps.
+// unresolved is the failure for a name that means nothing, or several things. Released commands split its message at the line break.
 func unresolved(err error) error {
 	p, ok := errors.AsType[*problem.Error](err)
 	if !ok {
@@ -54,7 +55,7 @@ func unresolved(err error) error {
 	if p.ID == explain.UnknownName {
 		f.reason, f.code = "UNKNOWN_NAME", codes.NotFound
 	}
-	return f
+	return &calls.RequestError{Err: f, Details: map[string]string{"what": p.Error(), "do": p.Todo}}
 }
 
 // CanStop implements adminv1.FindingServiceServer. If the answer depends on records that are still on their way to a

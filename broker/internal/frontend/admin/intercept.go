@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -14,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 )
 
 // gated returns a call as the gate takes it.
@@ -30,11 +30,8 @@ func (s *Server) finish(ctx context.Context, method string, request any, began t
 		method = "unknown"
 	}
 	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) { // not an operator's typing error
-		told := status.Convert(err)
-		for _, detail := range told.Details() {
-			if info, is := detail.(*errdetails.ErrorInfo); is {
-				s.gate.Refused(s.gated(ctx, method, nil), info.Reason, told.Message())
-			}
+		if told := errorinfo.Decode(err); told.Reason != "" {
+			s.gate.Refused(s.gated(ctx, method, nil), told.Reason, told.Message, told.About)
 		}
 	}
 	s.gate.Observe(method, callerOf(ctx).conn, began, status.Code(err))

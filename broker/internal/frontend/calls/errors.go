@@ -97,10 +97,10 @@ func (g *Gate) internal(what, method string, details ...zap.Field) error {
 }
 
 // Refused counts an error that a client gets. The console is no client.
-func (g *Gate) Refused(c *Call, reason, words string) {
+func (g *Gate) Refused(c *Call, reason, words string, about wire.About) {
 	if c.Conn.Door != "" {
 		id := c.Conn.identity()
 		id.Name, _ = g.Claimed(c)
-		g.failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words))
+		g.failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words, about))
 	}
 }

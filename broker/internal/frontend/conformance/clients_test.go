@@ -129,6 +129,7 @@ func (c *cell) countsRefusal() {
 		for _, f := range n.Failures.Recent() {
 			if f.User == c.name && f.Reason == "DENIED" {
 				counted[f.Protocol] = true
+				c.isNamedBy(f.About)
 			}
 		}
 	}

@@ -526,3 +526,14 @@ func answersNothingAlone(c *cell) {
 		c.t.Errorf("a node without a majority says that it has succeeded, with the values %q", got)
 	}
 }
+
+// isNamedBy checks that why can find the stream or the consumer of a denial.
+func (c *cell) isNamedBy(a wire.About) {
+	ofStream := a.Stream == c.name || a.Subject == c.name || wire.Overlap(a.Subject, c.name+".>")
+	switch {
+	case c.theirs == "" && !ofStream, c.theirs != "" && !ofStream && a.Consumer != c.consumer():
+		c.t.Errorf("the refusal is about %+v", a)
+	case c.theirs != "" && c.wanted != "" && a.Subject == c.subject:
+		c.t.Errorf("%+v has a filter of a consumer that the user may not see", a)
+	}
+}

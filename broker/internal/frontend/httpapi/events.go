@@ -74,7 +74,7 @@ func follow(x *exchange) error {
 	if !e.begun && (!passes || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
 		return f
 	}
-	x.gate.Refused(&x.from, f.Reason, f.Message)
+	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)
 	e.start()
 	_ = e.write(fmt.Appendf(nil, "retry: %d\nevent: failure\ndata: %s\n", 1000*cmp.Or(f.retryAfter, slowRetry), jsonLine(f)))
 	return nil

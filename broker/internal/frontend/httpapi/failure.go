@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,7 +24,9 @@ type failure struct {
 	NextOffset *uint64 `json:"next_offset,omitempty"` // where reading can continue
 	Line       int     `json:"line,omitempty"`        // of JSON Lines: the one that has failed
 	Lines      *fate   `json:"lines,omitempty"`
+	errorinfo.Fields
 
+	about      wire.About
 	status     int
 	code       codes.Code // for the metrics
 	retryAfter int        // seconds; 0: it is no use to repeat the request
@@ -36,7 +39,8 @@ func (f *failure) is(code wire.Code) bool { return f.Reason == code.String() }
 
 // refusal is an error of HTTP itself, which no other door has.
 func refusal(status int, code wire.Code, why string) *failure {
-	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status, code: codes.InvalidArgument}
+	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status, code: codes.InvalidArgument,
+		Fields: errorinfo.JSON(wire.About{}, false)}
 }
 
 func malformed(format string, args ...any) error {
@@ -62,6 +66,7 @@ func (x *exchange) failureOf(err error) *failure {
 	we := cmp.Or(told.Wire, errLate)
 	f := refusal(cmp.Or(closerStatuses[we.Code], httprules.Status(told.Code)), we.Code, we.Message)
 	f.code, f.details = told.Code, told.Metadata
+	f.about, f.Fields = we.About, errorinfo.JSON(we.About, we.Transient())
 	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable || f.code == codes.DeadlineExceeded {
 		f.retryAfter = max(1, int(math.Ceil(we.RetryAfter.Seconds())))
 	}
@@ -72,7 +77,7 @@ func (x *exchange) failureOf(err error) *failure {
 }
 
 func (x *exchange) fail(f *failure) {
-	x.gate.Refused(&x.from, f.Reason, f.Message)
+	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)
 	h := x.w.Header()
 	if f.retryAfter > 0 {
 		h.Set("Retry-After", strconv.Itoa(f.retryAfter))

@@ -25,7 +25,7 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfi
 		}
 		err := find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly, whole: true})
 		told := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(told.ResourceName, err))
 		resp.Resources = append(resp.Resources, told)
 	}
 }
@@ -49,7 +49,7 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest,
 			err = find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly})
 		}
 		told := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(told.ResourceName, err))
 		resp.Resources = append(resp.Resources, told)
 	}
 }

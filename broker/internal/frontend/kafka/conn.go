@@ -100,7 +100,7 @@ func (d *Door) serve(socket *port.Detached) {
 		if !r.code.Retriable {
 			socket.ResetOnClose(false)
 		}
-		c.refuse(r.code, r.words)
+		c.refuse(r.code, r.words, err)
 	}
 }
 
@@ -232,8 +232,8 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 
 // refuse counts a refusal, and returns the number of its code. Many responses have no field for words, so it logs them
 // once a minute for each client and code.
-func (c *conn) refuse(code *kerr.Error, words string) int16 {
-	c.report(c.refusal(code, words))
+func (c *conn) refuse(code *kerr.Error, words string, cause error) int16 {
+	c.report(c.refusal(code, words, cause))
 	return code.Code
 }
 

@@ -21,7 +21,7 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.Cr
 			err = c.update(st, cluster.StreamUpdate{Partitions: new(uint32(t.Count))}, req.ValidateOnly)
 		}
 		told := kmsg.CreatePartitionsResponseTopic{Topic: t.Topic}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(t.Topic, err))
 		resp.Topics = append(resp.Topics, told)
 	}
 }

@@ -23,7 +23,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		told := kmsg.NewCreateTopicsResponseTopic()
 		told.Topic = req.Topics[i].Topic
 		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
-		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, err); err == nil {
+		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, inTopic(told.Topic, err)); err == nil {
 			told.NumPartitions, told.ReplicationFactor = int32(len(st.Partitions)), int16(st.Replicas)
 			if !req.ValidateOnly {
 				told.TopicID = topicID(c.door.Catalog.State(), st)

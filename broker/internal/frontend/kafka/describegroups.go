@@ -25,7 +25,7 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 			}
 		}
 		told := kmsg.NewDescribeGroupsResponseGroup()
-		told.Group, told.ErrorCode, told.State, told.ProtocolType = group, c.offsetCode(err), string(about.State), about.ProtocolType
+		told.Group, told.ErrorCode, told.State, told.ProtocolType = group, c.offsetCode(group, err), string(about.State), about.ProtocolType
 		if req.IncludeAuthorizedOperations && err == nil {
 			told.AuthorizedOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDelete
 		}

@@ -19,7 +19,7 @@ const replicaCost = 128
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	total, free, err := c.caller.DiskSpace()
 	if err != nil {
-		resp.ErrorCode = c.refuse(kerr.ClusterAuthorizationFailed, c.door.WireError(err).Message)
+		resp.ErrorCode = c.refuse(kerr.ClusterAuthorizationFailed, c.door.WireError(err).Message, err)
 		return
 	}
 	local := c.door.replicas.Partitions.All()

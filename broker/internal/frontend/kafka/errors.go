@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -69,15 +70,18 @@ var reasons = map[*kerr.Error]wire.Code{
 	kerr.UnknownServerError:         wire.CodeInternal,
 }
 
-// refusal describes an error that the client gets.
-func (c *conn) refusal(code *kerr.Error, words string) diagnose.Failure {
-	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, words)
+// refusal describes an error that the client gets. cause says what it concerns, and may be nil.
+func (c *conn) refusal(code *kerr.Error, words string, cause error) diagnose.Failure {
+	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, words, env.AboutOf(cause))
 	if reason, has := reasons[code]; has {
 		f.Reason = reason.String()
 	}
 	f.Code = code.Message
 	return f
 }
+
+// inTopic names the topic of an error, which may be nil.
+func inTopic(topic string, err error) error { return env.Concerning(err, wire.About{Stream: topic}) }
 
 // mostMessage limits the bytes of an error message, which may quote a request. A Kafka string has at most 32,767.
 const mostMessage = 4 << 10
@@ -104,7 +108,7 @@ func (c *conn) failure(err error) (code int16, words *string) {
 	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists, kerr.UnknownTopicOrPartition:
 		return r.code.Code, &r.words // every client meets these, and knows what they mean
 	}
-	f := c.refusal(r.code, r.words)
+	f := c.refusal(r.code, r.words, err)
 	if lost {
 		f.Reason = wire.CodeDataLoss.String()
 	}

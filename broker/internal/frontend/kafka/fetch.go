@@ -258,7 +258,7 @@ func (f *fetching) needsRecord(s *source) bool {
 func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	told := s.told
 	told.RecordBatches, told.HighWatermark = []byte{}, -1
-	if told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(s.err)); s.err != nil {
+	if told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(inTopic(s.topic, s.err))); s.err != nil {
 		return
 	}
 	if req.IsolationLevel == readCommitted { // Kafka sends null only to other readers

@@ -9,30 +9,35 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // groupCode returns the code of an error about a group or its offsets. again is the one that has the client try again.
-func (c *conn) groupCode(err error, again *kerr.Error) int16 {
+func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
+	if err != nil && group != "" {
+		err = env.Concerning(err, wire.About{Consumer: importnames.GroupName(group)})
+	}
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
 		return c.code(err)
 	}
 	if told, is := errors.AsType[*engine.GroupError](err); is {
-		return c.refuse(told.Code, told.Message)
+		return c.refuse(told.Code, told.Message, err)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {
 		if words, has := misconfigured[code]; has {
-			return c.refuse(code, words)
+			return c.refuse(code, words, err)
 		}
 		return code.Code
 	}
 	switch told := c.door.WireError(err); {
 	case told.Code == wire.CodeConsumerExists:
-		return c.refuse(kerr.GroupAuthorizationFailed, told.Message)
+		return c.refuse(kerr.GroupAuthorizationFailed, told.Message, err)
 	case told.Code == wire.CodeTooLarge:
-		return c.refuse(kerr.OffsetMetadataTooLarge, told.Message)
+		return c.refuse(kerr.OffsetMetadataTooLarge, told.Message, err)
 	case told.Code == wire.CodeOverloaded, told.Code == wire.CodeNotLeader && again == kerr.CoordinatorLoadInProgress: // clients repeat these in silence
-		return c.refuse(again, told.Message)
+		return c.refuse(again, told.Message, err)
 	case told.Bits&wire.ErrorRetriable != 0:
 		return again.Code
 	}
@@ -48,10 +53,14 @@ var misconfigured = map[*kerr.Error]string{
 }
 
 // memberCode is groupCode for the requests of members.
-func (c *conn) memberCode(err error) int16 { return c.groupCode(err, kerr.CoordinatorNotAvailable) }
+func (c *conn) memberCode(group string, err error) int16 {
+	return c.groupCode(group, err, kerr.CoordinatorNotAvailable)
+}
 
 // offsetCode is groupCode for the requests that ask the leaders of partitions.
-func (c *conn) offsetCode(err error) int16 { return c.groupCode(err, kerr.CoordinatorLoadInProgress) }
+func (c *conn) offsetCode(group string, err error) int16 {
+	return c.groupCode(group, err, kerr.CoordinatorLoadInProgress)
+}
 
 // orEmpty returns "" for a null string.
 func orEmpty(s *string) string {

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 )
 
@@ -37,7 +38,7 @@ func (c *conn) loginError(err error) error {
 		c.hangUp()
 		return refused(kerr.BrokerNotAvailable, "%s", told.Message)
 	}
-	return refused(kerr.SaslAuthenticationFailed, "%s", told.Message)
+	return env.Concerning(refused(kerr.SaslAuthenticationFailed, "%s", told.Message), told.About)
 }
 
 // valid returns an error if the client has not shown who it is, or if its token or certificate is revoked or has expired.

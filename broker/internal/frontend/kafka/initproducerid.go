@@ -16,7 +16,7 @@ const noTransactions = "Tidewire has no transactions. Remove transactional.id; i
 func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
 	if req.TransactionalID != nil && *req.TransactionalID != "" {
-		resp.ErrorCode = c.refuse(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+		resp.ErrorCode = c.refuse(kerr.TransactionalIDAuthorizationFailed, noTransactions, nil)
 		return
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)

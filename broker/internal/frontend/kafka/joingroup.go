@@ -30,7 +30,7 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 	r.Topics = slices.Clone(distinct(r.Topics))
 	joined, err := c.caller.JoinGroup(c.ctx, r)
 	resp.Generation, resp.MemberID = -1, cmp.Or(joined.Member, req.MemberID)
-	if resp.ErrorCode = c.memberCode(explainJoin(&r, err)); err != nil {
+	if resp.ErrorCode = c.memberCode(req.Group, explainJoin(&r, err)); err != nil {
 		return
 	}
 	resp.Generation, resp.LeaderID, resp.ProtocolType, resp.Protocol = joined.Generation, joined.Leader, &joined.ProtocolType, &joined.Protocol

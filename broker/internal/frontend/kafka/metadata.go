@@ -60,7 +60,7 @@ func (d *Door) reachable() map[uint64]bool {
 func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*cluster.Stream) {
 	add := func(name *string, st *cluster.Stream, err error) {
 		t := kmsg.NewMetadataResponseTopic()
-		if t.Topic, t.ErrorCode = name, c.code(err); t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
+		if t.Topic, t.ErrorCode = name, c.code(inTopic(orEmpty(name), err)); t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
 			t.ErrorCode = kerr.LeaderNotAvailable.Code
 		}
 		if err != nil {
@@ -90,7 +90,7 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		if errors.Is(err, cluster.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
 			st, err = find.createOnDemand(*name, err)
 		} else if errors.Is(err, cluster.ErrUnknownStream) {
-			c.door.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error()))
+			c.door.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error(), err))
 		}
 		add(name, st, err)
 	}

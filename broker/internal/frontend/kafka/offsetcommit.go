@@ -32,9 +32,9 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			err := refusal
 			if err == nil {
 				o, _ := named.of(t.Topic, p.Partition)
-				err = o.Err
+				err = inTopic(t.Topic, o.Err)
 			}
-			told.Partitions = append(told.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(err)})
+			told.Partitions = append(told.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(req.Group, err)})
 		}
 		resp.Topics = append(resp.Topics, told)
 	}

@@ -12,14 +12,14 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 			named.of(t.Topic, p.Partition)
 		}
 	}
-	if resp.ErrorCode = c.offsetCode(c.caller.DeleteOffsets(c.door.open, req.Group, named.open())); resp.ErrorCode != 0 {
+	if resp.ErrorCode = c.offsetCode(req.Group, c.caller.DeleteOffsets(c.door.open, req.Group, named.open())); resp.ErrorCode != 0 {
 		return
 	}
 	for _, t := range req.Topics {
 		told := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			o, _ := named.of(t.Topic, p.Partition)
-			told.Partitions = append(told.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(o.Err)})
+			told.Partitions = append(told.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(req.Group, o.Err)})
 		}
 		resp.Topics = append(resp.Topics, told)
 	}

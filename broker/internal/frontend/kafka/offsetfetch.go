@@ -27,12 +27,12 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 		}
 	}
 	c.caller.FetchOffsets(c.ctx, req.Group, named.open())
-	resp.ErrorCode = c.offsetCode(refusal)
+	resp.ErrorCode = c.offsetCode(req.Group, refusal)
 	for i, t := range req.Topics {
 		told := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
 		for _, o := range asked[i] {
 			p := fetchedOffset(o)
-			switch code := c.offsetCode(o.Err); code {
+			switch code := c.offsetCode(req.Group, o.Err); code {
 			case 0, kerr.UnknownTopicOrPartition.Code: // Kafka too has no offset there
 			case kerr.TopicAuthorizationFailed.Code, kerr.InvalidTopicException.Code:
 				p.ErrorCode = code
@@ -59,7 +59,7 @@ func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchRe
 	if err == nil {
 		offsets, err = c.caller.AllOffsets(c.ctx, group)
 	}
-	resp.ErrorCode = c.offsetCode(err)
+	resp.ErrorCode = c.offsetCode(group, err)
 	for i, o := range offsets {
 		if i == 0 || o.Stream != offsets[i-1].Stream {
 			resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: o.Stream.Name})

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestTopicsOnDemand(t *testing.T) {
@@ -72,7 +73,7 @@ func TestUserSeesOnlyItsOwnMissingTopics(t *testing.T) {
 	n := nodetest.StartSecure(t, ca, withDoor)
 	nodetest.AddRules(t, n, nodetest.Allow("shop", auth.RightPublish, "shop.>"))
 	for _, user := range []string{"shop", "pay"} {
-		f := failures.Refusal("kafka", &auth.Identity{Name: user}, "app", "UNKNOWN_STREAM", "")
+		f := failures.Refusal("kafka", &auth.Identity{Name: user}, "app", "UNKNOWN_STREAM", "", wire.About{})
 		f.Topic = user + ".logs"
 		n.Failures.Add(f)
 	}

@@ -76,9 +76,9 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	meter := c.meter
 	finish := func() ([]byte, bool) {
 		defer p.cancel()
-		failed := p.await(meter)
+		failed, cause := p.await(meter)
 		if acks == 0 && failed != nil { // a client that gets no answers notices an error only by the end of its connection
-			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage)
+			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage, cause)
 		}
 		if acks == 0 || f.err != nil {
 			return nil, failed == nil
@@ -279,7 +279,7 @@ func (p *producing) explain(err error, producer *engine.Producer, st *cluster.St
 }
 
 // await fills in the outcome of each batch. It returns one that has an error, or nil.
-func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition) {
+func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition, cause error) {
 	stored := p.stored
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
@@ -291,13 +291,14 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 					told.LogAppendTime = cmp.Or(part.AppendTime(uint64(s.parts[0].Offset)), noTime)
 				}
 			}
+			s.err = inTopic(t.Topic, s.err)
 			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
 				told.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, told.ErrorCode)
-				failed = told
+				failed, cause = told, s.err
 			}
 		}
 	}
-	return failed
+	return failed, cause
 }
 
 // outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be stored, and only

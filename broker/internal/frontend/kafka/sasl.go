@@ -22,11 +22,11 @@ func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHand
 	resp.SupportedMechanisms = []string{"PLAIN"}
 	switch {
 	case c.door.Certs == nil: // before the client sends its password
-		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This node has no TLS, so others could read a password. Connect without SASL, or give the node certificates.")
+		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This node has no TLS, so others could read a password. Connect without SASL, or give the node certificates.", nil)
 	case c.sasl != saslNone:
-		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This connection has used SASL before. Open a new one.")
+		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This connection has used SASL before. Open a new one.", nil)
 	case req.Mechanism != "PLAIN":
-		resp.ErrorCode = c.refuse(kerr.UnsupportedSaslMechanism, "Use PLAIN with a token as the password, or a client certificate.")
+		resp.ErrorCode = c.refuse(kerr.UnsupportedSaslMechanism, "Use PLAIN with a token as the password, or a client certificate.", nil)
 	case req.Version == 0:
 		c.sasl = saslBare
 	default:

@@ -18,7 +18,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	synced, err := c.caller.SyncGroup(c.ctx, r)
-	if resp.ErrorCode = c.memberCode(err); err == nil {
+	if resp.ErrorCode = c.memberCode(req.Group, err); err == nil {
 		c.door.heardMember.Store(new(time.Now()))
 		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
 	}

@@ -182,7 +182,8 @@ func (q *Search) stream(ctx context.Context, c *client.Client) (client.Stream, e
 			return st, nil
 		}
 	}
-	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
+	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: q.Filter},
+		Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
 }
 
 // plan returns a scan for each partition that the search reads, ordered by partition.

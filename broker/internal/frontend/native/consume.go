@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
@@ -28,6 +29,7 @@ type consumption struct {
 	catalog  *cluster.State // the streams when the members' shares were last looked at
 	parked   bool           // the queue waits until the client has read
 	uncount  func()         // takes it off the client's quotas
+	about    wire.About     // for its errors
 	positionsReader
 }
 
@@ -47,13 +49,13 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		return err
 	}
 	s.spend(int64(q.Credit))
-	a := consume.Of(p)
+	a, about := consume.Of(p), aboutConsumer(p, q)
 	ready, err := a.Prepare(q, s.caller.Applicant())
 	if err != nil {
-		return err
+		return env.Concerning(err, about)
 	}
 	if ready {
-		return s.join(corr, p, q)
+		return env.Concerning(s.join(corr, p, q), about)
 	}
 	var changed string
 	return s.later(corr, func(ctx context.Context) (err error) {
@@ -61,15 +63,19 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		if changed, err = caller.ConfigureConsumer(ctx, a, q, caller.Applicant()); changed != "" {
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
-		return err
+		return env.Concerning(err, about)
 	}, func() {
 		if changed != "" && s.features&wire.FeatureChanges != 0 {
-			s.out = (&wire.Error{Code: wire.CodeConsumerExists, Message: changed}).AppendTo(s.output(), corr)
+			s.out = (&wire.Error{Code: wire.CodeConsumerExists, About: about, Message: changed}).AppendFor(s.output(), corr, s.features)
 		}
 		if err := s.join(corr, p, q); err != nil {
-			s.refuseRequest(corr, err)
+			s.refuseRequest(corr, env.Concerning(err, about))
 		}
 	})
+}
+
+func aboutConsumer(p *replica.Partition, q *wire.Consume) wire.About {
+	return p.About("").Or(wire.About{Consumer: q.Consumer})
 }
 
 // errNoConsumers refuses the frames for consumers.
@@ -82,7 +88,8 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
+	m := &consumption{session: s, corr: corr, part: p, about: aboutConsumer(p, q), credit: int64(q.Credit),
+		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
 		Meter: s.reads}
 	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
@@ -136,7 +143,7 @@ func (m *consumption) Evict(err error) { m.post(func() { m.fail(err) }) }
 // fail ends the conversation with an error.
 func (m *consumption) fail(err error) {
 	m.session.finish(m.corr)
-	m.session.refuseRequest(m.corr, err)
+	m.session.refuseRequest(m.corr, env.Concerning(err, m.about))
 }
 
 // Reconfigured implements Client.
@@ -147,7 +154,7 @@ func (m *consumption) Reconfigured() {
 
 // Warn implements Client.
 func (m *consumption) Warn(err *wire.Error) {
-	m.post(func() { m.session.out = err.AppendTo(m.session.output(), m.corr) })
+	m.post(func() { m.session.out = err.AppendFor(m.session.output(), m.corr, m.session.features) })
 }
 
 // Deliver implements Client.

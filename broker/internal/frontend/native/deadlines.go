@@ -131,7 +131,7 @@ func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
 func (s *session) drop(why env.CloseReason, say string) {
 	s.countClosure(why)
 	if why != env.ClosedVanished {
-		s.countRefusal(diagnose.ReasonSlowReader, say)
+		s.countRefusal(diagnose.ReasonSlowReader, say, wire.About{})
 	}
 	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
 	s.hangUp()

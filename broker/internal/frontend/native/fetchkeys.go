@@ -14,8 +14,9 @@ import (
 // fetchLatest serves a FETCH for the newest records of a key.
 func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
 	if p.Latest == nil {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
-			"of each key can find them by key", p.Stream().Name)}
+		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
+			"stream %q keeps all records: only a stream that keeps the newest records "+
+				"of each key can find them by key", p.Stream().Name)}
 	}
 	wanted, least := q.Read, q.MinOffset
 	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
@@ -84,8 +85,9 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
 	switch {
 	case p.Latest == nil:
-		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
-			"of each key can find them", p.Stream().Name)}
+		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
+			"stream %q keeps all records: only a stream that keeps the newest records "+
+				"of each key can find them", p.Stream().Name)}
 	case q.Start.From != wire.FromFirst && q.Start.From != wire.FromOffset:
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the newest records of all keys are read from the first record or an offset"}
 	}
@@ -106,7 +108,8 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			return err
 		}
 		if from > high || read == wire.ReadMinOffset && high <= least {
-			return &wire.Error{Code: wire.CodeOffsetRange, Value: high, Message: fmt.Sprintf("offset %d is above the high watermark %d", max(from, least), high)}
+			return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
+				Message: fmt.Sprintf("offset %d is above the high watermark %d", max(from, least), high)}
 		}
 		return nil
 	}, func() {

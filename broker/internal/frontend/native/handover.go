@@ -70,7 +70,7 @@ func (s *session) foreign(b []byte) {
 	if b[0] == 0x16 && s.secured == nil { // the first record of a TLS handshake
 		const why = "a client wants TLS, and this node has no certificates"
 		s.log.Info(why)
-		s.server.Failures.Add(failures.Refusal("", &s.identity, "", wire.CodeUnsupported.String(), why))
+		s.server.Failures.Add(failures.Refusal("", &s.identity, "", wire.CodeUnsupported.String(), why, wire.About{}))
 		s.write(port.NoTLS())
 	} else {
 		s.log.Info("neither a Tidewire client nor HTTP", zap.String("first", sniff.Printable(b)), zap.Int("bytes", len(b)))

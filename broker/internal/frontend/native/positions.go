@@ -3,6 +3,7 @@ package native
 import (
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -51,7 +52,7 @@ func (m *consumption) Recall() {
 // lose gives up records that retention has deleted, and tells the client.
 func (m *consumption) lose(r consumers.Range) {
 	if notice := m.member.Lose(r); notice != nil {
-		m.session.out = notice.AppendTo(m.session.output(), m.corr)
+		m.session.out = notice.AppendFor(m.session.output(), m.corr, m.session.features)
 	}
 }
 
@@ -129,7 +130,7 @@ func (m *consumption) caughtUp(c *cursor) bool {
 // failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
 func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	s := m.session
-	we, gap := *s.server.WireError(err), replica.Unread(err)
+	we, gap := *s.server.WireError(env.Concerning(err, m.about)), replica.Unread(err)
 	if gap.Why == replica.Damaged { // the next leader goes on with these records
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
@@ -142,7 +143,7 @@ func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	if gap.Why == replica.Deleted {
 		m.lose(consumers.Range{Start: gap.Start, End: gap.End})
 	} else {
-		s.out = we.AppendTo(s.output(), m.corr)
+		s.out = we.AppendFor(s.output(), m.corr, s.features)
 	}
 	return true
 }

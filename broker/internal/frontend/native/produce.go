@@ -112,22 +112,22 @@ func (p *producer) refuse(sequence uint64, err error) {
 		p.session.out = answer.AppendTo(p.session.output(), p.corr)
 		return
 	}
-	we := *p.session.wireError(err)
+	s := p.session
+	we := *s.server.WireErrorFor(s.side, err)
+	we.About = we.Or(p.Partition().About(""))
+	s.countRefusal(we.Code.String(), we.Message, we.About)
 	if we.Code == wire.CodeWrongOffset || we.Code == wire.CodeKeyChanged { // all front ends send their conditions this way
 		p.CountUnstored(diagnose.Conflict, 1)
 	}
-	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
+	if s.gateway && we.Code == wire.CodeOverloaded && !we.Transient() {
 		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
 	}
 	if one, ok := errors.AsType[*engine.RecordError](err); ok && we.Code == wire.CodeDenied {
 		we.Value = uint64(one.Index + 1)
 	}
-	if p.session.features&wire.FeatureRefusedRecords == 0 {
-		we.Records = ""
-	}
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence
-	p.session.out = we.AppendTo(p.session.output(), p.corr)
+	s.out = we.AppendFor(s.output(), p.corr, s.features)
 }
 
 // end implements conversation.

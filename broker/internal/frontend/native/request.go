@@ -100,7 +100,7 @@ func (s *session) handle(f wire.Frame) (err error) {
 	case wire.OpConsume:
 		var q wire.Consume
 		if err = q.DecodeVersion(f.Body, f.Version); err == nil {
-			err = s.consume(f.Corr, &q)
+			err = env.Concerning(s.consume(f.Corr, &q), wire.About{Consumer: q.Consumer})
 		}
 	case wire.OpLag:
 		var q wire.Lag
@@ -121,7 +121,7 @@ func (s *session) refuseRequest(corr uint32, err error) {
 	we := *s.wireError(err)
 	we.Bits |= wire.ErrorEndsCorr
 	s.loop.count.RefusedRequests.Add(we.Code, 1)
-	s.out = we.AppendTo(s.output(), corr)
+	s.out = we.AppendFor(s.output(), corr, s.features)
 }
 
 // begin registers a request, unless too many are pending.

@@ -138,6 +138,7 @@ func (s *session) hello(f wire.Frame) error {
 		return err
 	}
 	srv := s.server
+	s.features = h.Features & wire.FeatureAbout // for an error that answers HELLO
 	switch {
 	case s.proving:
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO came twice: wait for WELCOME"}
@@ -229,7 +230,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime)
+		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -347,13 +348,13 @@ func (s *session) frame(f wire.Frame) error {
 // wireError returns the error that this client gets, and counts it. Call it once for an error, before encoding it.
 func (s *session) wireError(err error) *wire.Error {
 	we := s.server.WireErrorFor(s.side, err)
-	s.countRefusal(we.Code.String(), we.Message)
+	s.countRefusal(we.Code.String(), we.Message, we.About)
 	return we
 }
 
-func (s *session) countRefusal(reason, words string) {
+func (s *session) countRefusal(reason, words string, about wire.About) {
 	if !s.gateway {
-		s.server.Failures.Add(failures.Refusal(roster.Native, &s.identity, s.client.Name(), reason, words))
+		s.server.Failures.Add(failures.Refusal(roster.Native, &s.identity, s.client.Name(), reason, words, about))
 	}
 }
 
@@ -361,7 +362,7 @@ func (s *session) countRefusal(reason, words string) {
 func (s *session) refuse(corr uint32, err error) {
 	we := s.wireError(err)
 	s.loop.count.RefusedRequests.Add(we.Code, 1)
-	s.out = we.AppendTo(s.output(), corr)
+	s.out = we.AppendFor(s.output(), corr, s.features)
 }
 
 // misplaced answers a frame that does not fit what is open under its Corr. The error ends the Corr, and the session ends what is open
@@ -386,7 +387,7 @@ func (s *session) fatal(err error) {
 	s.loop.count.Refused.Add(we.Code, 1)
 	s.log.Info("connection refused", zap.Stringer("code", we.Code), zap.String("reason", we.Message))
 	s.flushAcks()
-	s.out = we.AppendTo(s.output(), 0)
+	s.out = we.AppendFor(s.output(), 0, s.features)
 	s.closeAfterOutput()
 }
 

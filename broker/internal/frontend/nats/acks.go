@@ -6,6 +6,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const ackPrefix = jsapi.AckPrefix
@@ -63,7 +64,7 @@ func (k *consumer) takeAck(a *jsapi.Ack, answer func()) {
 		k.ledger.Extend(a, now)
 	case a.Verb == "+TERM" && k.ledger.Leaving(a.Offset): // its advisory is on the way
 	case a.Verb == "+TERM" && k.ledger.Terminate(a, now):
-		k.giveUp(a.Terminated(), diagnose.Terminated, func() { k.ledger.Acknowledge(a, now); answer() })
+		k.giveUp(a.Terminated(), diagnose.Terminated, wire.DetailTerminated, func() { k.ledger.Acknowledge(a, now); answer() })
 		return
 	default:
 		if took, pending := k.ledger.Acknowledge(a, now); pending && k.config.Samples() {

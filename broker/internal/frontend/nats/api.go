@@ -135,7 +135,7 @@ func (q *call) refuse(o *protocol.Operation, e *jsapi.Error) {
 	case q.reply == "":
 		q.violates("Publish", string(o.Subject), e)
 	case q.function.answer == "": // the client would take JSON for a record
-		q.refusedWith(q.function.name, e)
+		q.refusedWith(q.function.name, q.about(), e)
 		q.send(q.reply, protocol.Status(fmt.Sprint(e.Code, " ", e.Description)), nil)
 	default:
 		q.respond(nil, e)
@@ -159,7 +159,7 @@ func (q *call) respond(result any, err error) {
 		if q.leftWith(e) {
 			return
 		}
-		q.refusedWith(strings.Join(append([]string{q.function.name}, q.args...), " "), err)
+		q.refusedWith(strings.Join(append([]string{q.function.name}, q.args...), " "), q.about(), err)
 		result = jsapi.Failure{Error: e}
 		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
@@ -237,7 +238,7 @@ func (c *conn) do(o *protocol.Operation) error {
 
 // violates tells the client that it may not use a subject.
 func (c *conn) violates(what, subject string, err error) {
-	c.refusedWith(what, err)
+	c.refusedWith(what, wire.About{Subject: subject}, err)
 	c.sayViolation(what, subject, err)
 }
 
@@ -277,7 +278,8 @@ func (c *conn) publish(o *protocol.Operation) {
 		}
 		if !c.pass(o, o.Reply) && t == nil {
 			if len(o.Reply) > 0 && !protocol.Inbox(o.Subject) {
-				c.refused(diagnose.ReasonNoResponders, fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject))
+				c.refused(diagnose.ReasonNoResponders, fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject),
+					wire.About{Subject: string(o.Subject)})
 			}
 			c.noResponders(o)
 		}
@@ -357,7 +359,7 @@ func (c *conn) fatal(err error) {
 		text = protocol.Error(err.Error())
 	}
 	if c.connected.Load() { // connect counts the others, with their causes
-		c.refused(diagnose.ReasonOther, string(text))
+		c.refused(diagnose.ReasonOther, string(text), wire.About{})
 	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
 	if c.route == nil {

@@ -67,7 +67,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		k.ownAccounts(known.Maker.Name)
 	}
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
-		k.giveUp(jsapi.Exhausted(name, c.Name, offset, deliveries), "max_deliver is reached", func() { k.ledger.GiveUp(offset) })
+		k.giveUp(jsapi.Exhausted(name, c.Name, offset, deliveries), "max_deliver is reached", "", func() { k.ledger.GiveUp(offset) })
 	}
 	k.configure(known)
 	return k

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -15,28 +16,42 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // refused counts an error that the client gets. Before CONNECT, only the reading goroutine may call it.
-func (c *conn) refused(reason, words string) {
+func (c *conn) refused(reason, words string, about wire.About) {
 	if c.route == nil {
-		c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words))
+		c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words, about))
 	}
 }
 
-// refusedWith is refused for an error of the node or of JetStream. what names the request.
-func (c *conn) refusedWith(what string, err error) {
+// refusedWith is refused for an error of the node or of JetStream. what and about describe the request.
+func (c *conn) refusedWith(what string, about wire.About, err error) {
 	reason := diagnose.ReasonOther
 	if own, is := errors.AsType[*jsapi.Error](err); is {
 		if own.Routine() {
 			return
 		}
 	} else if e, is := errors.AsType[*client.Error](err); is {
-		reason = e.Code.String()
+		reason, about = e.Code.String(), e.Or(about)
 	} else if we := env.ToWire(err); we != nil {
 		reason = we.Code.String()
 	}
-	c.refused(reason, fmt.Sprintf("%s: %v", what, err))
+	c.refused(reason, fmt.Sprintf("%s: %v", what, err), env.AboutOf(err).Or(about))
+}
+
+func aboutConsumer(stream, name string) wire.About {
+	return wire.About{Stream: stream, Consumer: importnames.ConsumerName(stream, name)}
+}
+
+// about returns the stream and the consumer that the subject of the request names.
+func (q *call) about() wire.About {
+	names := strings.Split(strings.Join(q.args, "."), ".")
+	if len(names) > 1 && strings.HasPrefix(q.function.name, "CONSUMER.") {
+		return aboutConsumer(names[0], names[1])
+	}
+	return wire.About{Stream: names[0]}
 }
 
 // countEnd counts how a client's connection has ended. A proxy closes an idle one in order, and the subscriber then
@@ -61,33 +76,34 @@ func (c *conn) countEnd(err error) {
 // readsSlowly counts a client that does not keep up with its messages. Any goroutine may call it.
 func (c *conn) readsSlowly(kind, words string) {
 	if c.enrolled.Load() {
-		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, words)
+		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, words, wire.About{})
 		f.Kind = kind
 		c.server.failures.Add(f)
 	}
 }
 
 // failed counts a failure of the consumer.
-func (k *consumer) failed(kind, words string) {
+func (k *consumer) failed(kind, words string, detail wire.Detail) {
 	st := k.stream.log.Stream()
 	k.stream.server.failures.Add(diagnose.Failure{Words: words,
-		Cause: diagnose.Cause{Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name)}})
+		Cause: diagnose.Cause{Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name), About: wire.About{Detail: detail}}})
 }
 
 // giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream stores is its dead letter.
-func (k *consumer) giveUp(e *jsapi.Event, why string, then func()) {
+func (k *consumer) giveUp(e *jsapi.Event, why string, detail wire.Detail, then func()) {
 	if k.stream.server.captures(e) {
-		k.failed(diagnose.DeadLettered, why)
+		k.failed(diagnose.DeadLettered, why, detail)
 	} else {
-		k.failed(diagnose.Dropped, why)
+		k.failed(diagnose.Dropped, why, detail)
 	}
 	k.announce(e, then)
 }
 
 // refuse ends a pull request that exceeds a limit of the consumer. Most clients retry without telling the application.
 func (k *consumer) refuse(p *pull, status string) {
+	about := aboutConsumer(k.stream.log.Stream().Name, k.name)
 	p.conn.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s: %s. Change the request, or raise that limit of the consumer.",
-		importnames.ConsumerName(k.stream.log.Stream().Name, k.name), status))
+		about.Consumer, status), about)
 	p.end(status)
 }
 
@@ -95,6 +111,6 @@ func (k *consumer) refuse(p *pull, status string) {
 func (k *consumer) noteAckLimit(now time.Time) {
 	if k.ledger.Full() && now.Sub(k.limited) >= time.Second {
 		k.limited = now
-		k.failed(diagnose.AckLimit, strconv.Itoa(k.config.MaxAckPending))
+		k.failed(diagnose.AckLimit, strconv.Itoa(k.config.MaxAckPending), "")
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
 	shared "github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // publishing is what a connection has for its messages to streams.
@@ -376,7 +377,7 @@ func (p *publication) refuse(err error) {
 	if p.conn.leftWith(e) {
 		return
 	}
-	p.conn.refusedWith("Publish to stream "+p.target.stream.Name, err)
+	p.conn.refusedWith("Publish to stream "+p.target.stream.Name, wire.About{Stream: p.target.stream.Name, Subject: p.Subject}, err)
 	_, usual := errors.AsType[*jsapi.Error](err)
 	if !errors.Is(err, client.ErrUnknownOutcome) {
 		p.notStored(usual) // such an error comes while store runs, or after keep

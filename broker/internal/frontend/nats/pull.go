@@ -7,10 +7,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // pull is a client that waits for records of a consumer.
@@ -60,10 +62,14 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	c.server.withConsumer(stream, name, c.transit, len(stream)+len(name)+2*len(reply), func(k *consumer, err error) {
 		if err == nil {
 			if err = c.mayConsume(k); err != nil {
-				c.violates("Publish", nextPrefix+stream+"."+name, err)
+				c.violates("Publish", nextPrefix+stream+"."+name, env.Concerning(err, aboutConsumer(stream, name)))
 			}
 		} else if e, is := errors.AsType[*jsapi.Error](err); is && e.Code == 404 {
-			c.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err))
+			about := aboutConsumer(stream, name)
+			if e.Number == jsapi.ErrNoConsumer.Number {
+				about.Detail = wire.DetailNoConsumer
+			}
+			c.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err), about)
 		}
 		if err != nil { // as if nobody listened
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
@@ -190,7 +196,7 @@ func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool 
 		return false
 	}
 	if why, again := k.ledger.Redelivery(r.Offset); again {
-		k.failed(diagnose.Redelivered, why)
+		k.failed(diagnose.Redelivered, why, "")
 	}
 	k.ledger.Hand(r.Offset, now) // if the message is lost on its way, it comes again
 	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)

@@ -161,7 +161,7 @@ func (c *conn) connect(given []byte) error {
 		c.deciding.Lock()
 		defer c.deciding.Unlock()
 		if err := c.identify(token); err != nil {
-			c.refusedWith("Connect", err)
+			c.refusedWith("Connect", wire.About{}, err)
 			c.log.Info("a client is not known", zap.Error(err))
 			if later := retriable(err); later != nil { // clients stop reconnecting after errAuthorization
 				return protocol.Error(later.Message)
@@ -171,7 +171,7 @@ func (c *conn) connect(given []byte) error {
 		c.ownAccounts()
 		c.rights = c.server.node.Rights(c.identity)
 		if err := c.countConnection(); err != nil {
-			c.refused(wire.CodeLimit.String(), err.Error())
+			c.refused(wire.CodeLimit.String(), err.Error(), wire.About{})
 			return err
 		}
 	}

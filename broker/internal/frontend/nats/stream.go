@@ -7,12 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // stream is what the server knows of a stream that this node leads.
@@ -108,7 +110,9 @@ func (s *stream) admit(m *client.Message) (release func(), err error) {
 		headers, rollsUp = headers+streamrules.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
 	}
 	release, err = s.held.Admit(m.Subject, streamrules.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
-	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) || errors.Is(err, streamrules.ErrPerSubject) {
+	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) {
+		err = env.Concerning(jsapi.Refuse(503, 10077, "%v", err), wire.About{Detail: wire.DetailStreamFull})
+	} else if errors.Is(err, streamrules.ErrPerSubject) {
 		err = jsapi.Refuse(503, 10077, "%v", err)
 	}
 	return release, err

@@ -270,7 +270,7 @@ func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, la
 				return unsent, errTurnOver
 			}
 			if p := problemOf(err); p != nil {
-				f.ahead.streams.told(p)
+				f.ahead.streams.told(err)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
 			continue

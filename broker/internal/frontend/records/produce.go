@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -79,7 +80,7 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ack, err := c.Publish(ctx, m)
 		if err != nil {
-			return publishError(err)
+			return env.Concerning(publishError(err), wire.About{Subject: m.Subject})
 		}
 		out = &logv1.ProduceResponse{Ack: ackOf(0, &ack)}
 		return nil

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -151,14 +150,13 @@ func (c *checks) await(ctx context.Context, at place) bool {
 	return c.of(at) == nil
 }
 
-// beyondEnd reports whether err says that an unconfirmed position is beyond the end of its partition. Only its text
-// names the partition.
+// beyondEnd reports whether err says that an unconfirmed position is beyond the end of its partition.
 func (c *checks) beyondEnd(err error) (at place, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.HasPartition {
 		for at, k := range c.open {
-			if e.Value < k.saved.Offset && strings.Contains(e.Message, fmt.Sprintf("%q partition %d:", k.saved.Stream, at.partition)) {
+			if e.Value < k.saved.Offset && e.Stream == k.saved.Stream && e.Partition == at.partition {
 				return at, true
 			}
 		}

@@ -108,7 +108,7 @@ func wireError(err error) error {
 	e, ok := errors.AsType[*client.Error](err)
 	switch {
 	case ok:
-		we := &wire.Error{Code: e.Code, RetryAfter: e.RetryAfter, Value: e.Value, Message: e.Message}
+		we := &wire.Error{Code: e.Code, RetryAfter: e.RetryAfter, Value: e.Value, Message: e.Message, About: e.About}
 		if e.Retriable {
 			we.Bits = wire.ErrorRetriable
 		}

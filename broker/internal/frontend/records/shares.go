@@ -72,7 +72,8 @@ func (t *ticket) enter(stream string, number uint32) error {
 		return nil
 	case <-time.After(patience):
 	}
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+	about := wire.About{Stream: stream, Partition: number, HasPartition: true}
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: about, Message: fmt.Sprintf(
 		"the requests that wait for partition %d of stream %s have used up its share of this node's memory: "+
 			"try again later; if `tidewire why` shows no outage, send fewer at once or raise memory.limit", number, stream)}
 }

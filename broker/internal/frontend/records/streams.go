@@ -2,11 +2,10 @@ package records
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 	"weak"
@@ -14,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
-	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -69,14 +67,14 @@ func wasDeleted(now *cluster.State, before *cluster.Stream) bool {
 	return st == nil || st.Deleted != 0 || st.Created != before.Created
 }
 
-// told notes a problem that the client gets from a node, so that look does not repeat it. Only its text names the stream.
-func (s *streams) told(p *logv1.Problem) {
+// told notes a problem that the client gets from a node, so that look does not repeat it.
+func (s *streams) told(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.Reason == wire.CodeUnknownStream.String() {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeUnknownStream {
 		now := s.node.State()
 		maps.DeleteFunc(s.living, func(_ uint64, st *cluster.Stream) bool { // a new stream may have the name by now
-			return wasDeleted(now, st) && strings.Contains(p.Message, strconv.Quote(st.Name))
+			return wasDeleted(now, st) && st.Name == e.Stream
 		})
 	}
 }

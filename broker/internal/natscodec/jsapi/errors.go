@@ -57,7 +57,7 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 	}
 	we, ok := errors.AsType[*wire.Error](err)
 	if e, is := errors.AsType[*client.Error](err); is {
-		we, ok = &wire.Error{Code: e.Code, Message: e.Message}, true
+		we, ok = &wire.Error{Code: e.Code, Message: e.Message, About: e.About}, true
 		if we.Message == "" {
 			we.Message = err.Error()
 		}
