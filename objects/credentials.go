@@ -15,6 +15,11 @@ import (
 // errNoCredentials means that no provider has credentials.
 var errNoCredentials = errors.New("there are no credentials")
 
+// roleError says why the machine or pod has no credentials.
+type roleError struct{ error }
+
+func (e roleError) Unwrap() error { return e.error }
+
 // chain returns the credentials of the first provider that has some. Without any, it returns an error, so that no anonymous request is sent.
 type chain struct {
 	providers []credentials.Provider
@@ -38,7 +43,7 @@ func (c *chain) RetrieveWithCredContext(cc *credentials.CredContext) (credential
 	}
 	c.current = nil
 	if c.role && first != nil {
-		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, first)
+		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, roleError{first})
 	}
 	return credentials.Value{}, errNoCredentials
 }

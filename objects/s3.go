@@ -412,7 +412,10 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 		return "it took too long, or was interrupted", ErrUnavailable
 	}
 	if errors.Is(err, errNoCredentials) {
-		detail := strings.TrimPrefix(err.Error(), errNoCredentials.Error())
+		var detail string
+		if role, ok := errors.AsType[roleError](err); ok {
+			detail = ": " + role.Error()
+		}
 		if roleMayRecover(err) {
 			return "the service for the credentials of this machine or pod fails: try again, or remove role=instance if there is no such service" + detail, ErrUnavailable
 		}

@@ -156,16 +156,15 @@ func exists(path string) bool {
 func (l *Loaded) invalid(err error) (where, why string) {
 	field, reason := "", err.Error()
 	if e, ok := errors.AsType[*broker.FieldError](err); ok {
-		field = e.Field
+		if field = e.Field; e.Insecure { // its reason ends with the name of that setting
+			reason += ": true in the file, TIDEWIRE_INSECURE=true or --insecure"
+		}
 	}
 	switch field {
 	case "DataDir":
 		return "configuration", "data is not set: name the node's data directory with --data, with TIDEWIRE_DATA or in the file"
 	case broker.MemoryShares:
 		return l.memoryShares()
-	}
-	if open, insecure := strings.CutSuffix(reason, "insecure"); insecure {
-		reason = open + "insecure: true in the file, TIDEWIRE_INSECURE=true or --insecure"
 	}
 	for i := range table {
 		if s := &table[i]; field != "" && s.brokerField() == field {

@@ -32,16 +32,16 @@ func (p *Problem) Error() string { return fmt.Sprintf("%s: %s (%v)", p.Where, p.
 // Problems lists all mistakes in a configuration: first those in the file, then in the environment, then in flags.
 type Problems []*Problem
 
-func (p Problems) Error() string {
+func (p Problems) Error() string { return strings.Join(p.Lines(), "\n") }
+
+// Lines returns one line for each problem.
+func (p Problems) Lines() []string {
 	lines := make([]string, len(p))
 	for i, one := range p {
 		lines[i] = one.Error()
 	}
-	return strings.Join(lines, "\n")
+	return lines
 }
-
-// Lines returns one line for each problem.
-func (p Problems) Lines() []string { return strings.Split(p.Error(), "\n") }
 
 func (p *Problems) add(id explain.ID, where, format string, args ...any) {
 	*p = append(*p, &Problem{ID: id, Where: where, What: fmt.Sprintf(format, args...)})

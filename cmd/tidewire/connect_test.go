@@ -74,11 +74,12 @@ func sentTo(t *testing.T, l net.Listener) string {
 	}
 }
 
-// If a node refuses a command until its time is over, the error says why.
+// A command that meets a full disk says so, and does not wait for its timeout.
 func TestRefusalIsTold(t *testing.T) {
 	dir := t.TempDir()
 	n := clitest.StartNode(t, dir, true)
 	newCLI(t, n).ok("pub", "orders", "one")
+	newCLI(t, n).ok("kv", "create", "shop")
 	clitest.StopNode(t, n)
 	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, MinFree: 1 << 60})
 	if err != nil {
@@ -87,22 +88,24 @@ func TestRefusalIsTold(t *testing.T) {
 	t.Cleanup(func() { clitest.StopNode(t, n) })
 	c := newCLI(t, n)
 	const advice = "do:  Free space, shorten the retention"
-	var commands sync.WaitGroup // each one waits for its whole timeout
-	// A client tries again each second. The timeout falls between two tries: during one, it cannot know that the records are not stored.
+	var commands sync.WaitGroup // the node needs a moment to tell a full disk from a burst
 	refused := func(c *shell, command string, words ...string) {
-		commands.Go(func() { c.fails(problem.ExitError, strings.Fields(command+" --timeout 3500ms"), words...) })
+		commands.Go(func() { c.fails(problem.ExitError, strings.Fields(command+" --timeout 1h"), words...) })
 	}
 	refused(c, "stream create more", "error TW-4010: stream more was not created", "the disk is almost full", advice)
-	refused(c, "pub orders two", "error TW-4010: the record was not stored", "why: no ack came for 3.50 s: the disk is almost full", advice)
+	refused(c, "pub orders two", "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
+	refused(c, "kv put shop a b", "error TW-4010: key a was not changed", "the disk is almost full", advice)
+	refused(c, "pub orders two --json", `"stream": "orders"`, `"partition": 0`, `"detail": "DISK_FULL"`, `"transient": false`)
+	refused(c, "stream edit orders --partitions 2 --yes --json", "TW-1010", `"detail": "DISK_FULL"`, `"transient": false`)
 	refused(c, "pub nowhere two", "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
-	refused(c.typing("1\n2\n"), "pub orders", "error TW-4010: not every line was stored", "no ack came for 3.50 s: the disk is almost full",
+	refused(c.typing("1\n2\n"), "pub orders", "error TW-4010: not every line was stored", "the disk is almost full",
 		"no line is stored; continue from line 1", "Free space, shorten the retention")
 	for _, args := range []string{"pub --subject orders", "pub --subject orders --in-flight 1", "pub --subject orders --rate 1000 --connections 3", "rtt --subject orders", "pub --subject nowhere"} {
 		refused(c, "bench "+args, "error TW-4010: the benchmark did not finish", "the disk is almost full", advice)
 	}
 	commands.Wait()
-	way := newDetour(t, n.Addr().String(), "")
-	p := spawn(t, "", "bench", "pub", "--subject", "orders", "--server", way.address)
+	way := newDetour(t, n.Addr().String(), "orders.unanswered")
+	p := spawn(t, "", "bench", "pub", "--subject", "orders.unanswered", "--server", way.address)
 	<-way.accepted
 	<-way.accepted // the first one only sees whether there is a node
 	p.signal(os.Interrupt)

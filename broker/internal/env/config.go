@@ -312,8 +312,9 @@ func (c Config) WithDefaults() Config {
 
 // FieldError says what is wrong with a field of Config.
 type FieldError struct {
-	Field  string // its name, or MemoryShares
-	Reason string
+	Field    string // its name, or MemoryShares
+	Reason   string
+	Insecure bool // Config.Insecure would allow the value
 }
 
 func (e *FieldError) Error() string { return e.Reason }
@@ -342,8 +343,9 @@ func (c Config) Validate() error {
 		case !validPort(port):
 			bad(field, "%q is no address: port %s is not 0 to 65535", address, port)
 		case !c.Insecure && !loopback(host) && !c.secure():
-			bad(field, "address %q can be reached by others, and this node has no certificates, so they could do everything: "+
-				"make certificates with `tidewire cert init` and name their directory with --certs, listen on 127.0.0.1, or allow it with insecure", address)
+			errs = append(errs, &FieldError{Field: field, Insecure: true, Reason: fmt.Sprintf(
+				"address %q can be reached by others, and this node has no certificates, so they could do everything: "+
+					"make certificates with `tidewire cert init` and name their directory with --certs, listen on 127.0.0.1, or allow it with insecure", address)})
 		}
 	}
 	c.validateExternal(bad)

@@ -8,14 +8,13 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -41,7 +40,7 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 	}
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
-	err = untilLed(ctx, func() error {
+	err = whileTransient(ctx, func() error {
 		return cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 			if err := cn.sameCluster(ctx, conn); err != nil {
 				return err
@@ -60,35 +59,11 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 	return AdminProblem(id, what, err)
 }
 
-// leaderPause is the wait before the nodes are asked again, if they have no leader.
-const leaderPause = 250 * time.Millisecond
-
-// untilLed calls ask again while the nodes say that they have no leader. If ctx ends first, it returns what they have said.
-func untilLed(ctx context.Context, ask func() error) error {
-	err := ask()
-	for leaderless(err) {
-		select {
-		case <-time.After(leaderPause):
-		case <-ctx.Done():
-			return err
-		}
-		if next := ask(); status.Code(next) != codes.DeadlineExceeded {
-			err = next
-		}
-	}
-	return err
-}
-
 // leaderless reports whether err is NOT_LEADER from the admin API.
 func leaderless(err error) bool { return HasCode(err, wire.CodeNotLeader) }
 
 // HasCode reports whether err is an error of the admin API with this code.
-func HasCode(err error, code wire.Code) bool {
-	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
-		info, ok := d.(*errdetails.ErrorInfo)
-		return ok && info.Reason == code.String()
-	})
-}
+func HasCode(err error, code wire.Code) bool { return errorinfo.Decode(err).Code == code }
 
 // AskAdmin makes a request at the first address that serves the admin API. It tries the addresses that the user gave, and then those that
 // the nodes there name for it (admin.listen). Behind a port mapping a named address may lead nowhere, or to another node.
@@ -215,7 +190,7 @@ func AdminProblem(id explain.ID, what string, err error) error {
 		return &problem.Error{ID: explain.AdminElsewhere, What: what, Err: err}
 	}
 	st, _ := status.FromError(err)
-	p := &problem.Error{ID: id, What: what, Err: errors.New(st.Message())}
+	p := &problem.Error{ID: id, What: what, Err: &reworded{errors.New(st.Message()), err}}
 	switch st.Code() {
 	case codes.Unimplemented:
 		p.ID = explain.NoAdminService
@@ -224,12 +199,8 @@ func AdminProblem(id explain.ID, what string, err error) error {
 	case codes.Unavailable:
 		p.ID = explain.Disconnected
 	}
-	for _, d := range st.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			if id, err := explain.Parse(info.Metadata["id"]); err == nil && known(id) {
-				p.ID = id
-			}
-		}
+	if id, err := explain.Parse(errorinfo.Decode(err).ID); err == nil && known(id) {
+		p.ID = id
 	}
 	return p
 }

@@ -24,9 +24,11 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const DefaultServer = "127.0.0.1:7420"
@@ -237,10 +239,20 @@ func (cn *Connection) Connect(ctx context.Context, opts ...client.Option) (*clie
 }
 
 // newClient is Connect for a client that only tests the connection.
-func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (*client.Client, error) {
+func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (c *client.Client, err error) {
 	if err := cn.CheckFlags(); err != nil {
 		return nil, err
 	}
+	ctx, cancel := cn.Request(ctx)
+	defer cancel()
+	err = whileTransient(ctx, func() (err error) {
+		c, err = cn.connectOnce(ctx, opts...)
+		return err
+	})
+	return c, err
+}
+
+func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*client.Client, error) {
 	zone, err := cn.readZone()
 	if err != nil {
 		return nil, err
@@ -260,12 +272,13 @@ func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (*cl
 	opts = append([]client.Option{
 		client.WithName("tidewire"),
 		client.WithZone(zone),
+		client.WithFailFast(true),
 		client.WithDialTimeout(cn.Timeout),
 		client.WithStateFunc(func(s client.State, err error) {
 			switch s {
 			case client.Disconnected:
 				lost = time.Now()
-				why := strings.TrimPrefix(Reason(err), Reason(client.ErrDisconnected)+": ")
+				why := errortext.Unprefixed(errors.New(Reason(err)), Reason(client.ErrDisconnected))
 				fmt.Fprintf(cn.App.Err, "connection lost (%s); trying again\n", why)
 			case client.Reconnected:
 				fmt.Fprintf(cn.App.Err, "connected again after %s\n", prose.Span(time.Since(lost)))
@@ -419,6 +432,9 @@ func (cn *Connection) Blamed(err error) error {
 	if !noAnswer && !errors.Is(err, client.ErrOverloaded) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
+	if told := refusalIn(err); told != nil && told.Detail == wire.DetailDiskFull {
+		return &reworded{&troubleError{"disk", Reason(err)}, err}
+	}
 	why := cn.Trouble()
 	if c := cn.latest.Load(); why == nil && c != nil {
 		why = c.Unreachable()
@@ -432,7 +448,7 @@ func (cn *Connection) Blamed(err error) error {
 	case noAnswer:
 		return fmt.Errorf("%w: %w", err, why)
 	default:
-		return why
+		return &reworded{why, err}
 	}
 }
 

@@ -12,8 +12,11 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Report says err on stderr and returns the exit code.
@@ -56,6 +59,7 @@ type ProblemJSON struct {
 	Do   string `json:"do,omitempty" doc:"what to do"`
 
 	*problem.Fate
+	errorinfo.Fields
 }
 
 // toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/explain.
@@ -67,6 +71,11 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 	out := ProblemJSON{What: p.What, Do: p.Todo, Fate: p.Fate}
 	if p.Err != nil {
 		out.Why = strings.TrimSpace(Reason(p.Err))
+	}
+	if told := refusalIn(p.Err); told != nil {
+		out.Fields = errorinfo.JSON(told.About, told.Transient)
+	} else if id == explain.DiskAlmostFull {
+		out.Fields = errorinfo.JSON(wire.About{Detail: wire.DetailDiskFull}, false)
 	}
 	if e, ok := explain.Lookup(id); ok {
 		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, e.Remedy)
@@ -94,7 +103,7 @@ func Reason(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "no answer in time"
 	}
-	return strings.TrimPrefix(err.Error(), "tidewire: ")
+	return errortext.Unprefixed(err, "tidewire")
 }
 
 // Advice is what the catalogue says to do about err; empty if it has no number of its own.

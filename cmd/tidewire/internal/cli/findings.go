@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -34,16 +35,20 @@ func Examining(r *adminv1.ExamineRequest) Question[*adminv1.ExamineResponse] {
 
 // Judged asks at one of the addresses that the user gave. Unlike other commands it asks the admin API first, because a node whose disk hangs
 // refuses clients.
-func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer]) (none Answer, from string, err error) {
+func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer]) (answer Answer, from string, err error) {
 	if err := cn.CheckFlags(); err != nil {
-		return none, "", err
+		return answer, "", err
 	}
 	cn.Remind()
-	answer, from, err := JudgedAt(ctx, cn, HostPorts(cn.Address()), ask)
-	if err != nil {
-		return none, "", cn.notJudged(ctx, err)
-	}
-	return answer, from, nil
+	waiting, cancel := cn.Request(ctx)
+	defer cancel()
+	err = whileTransient(waiting, func() (err error) {
+		if answer, from, err = JudgedAt(ctx, cn, HostPorts(cn.Address()), ask); err != nil {
+			err = cn.notJudged(ctx, err)
+		}
+		return err
+	})
+	return answer, from, err
 }
 
 // wrongRequest reports whether a node has answered that the request is wrong.
@@ -55,7 +60,8 @@ func wrongRequest(err error) bool {
 func (cn *Connection) notJudged(ctx context.Context, err error) error {
 	failed := AdminProblem(explain.NodeRequest, "the state of the cluster is not known", err)
 	if p, ok := errors.AsType[*problem.Error](failed); ok && wrongRequest(err) {
-		p.What, p.Todo, _ = strings.Cut(p.Err.Error(), "\n")
+		told := errorinfo.Decode(err)
+		p.What, p.Todo = told.What, told.Todo
 		if p.Err = nil; status.Code(err) == codes.InvalidArgument {
 			p.Code = problem.ExitUsage
 		}
@@ -64,7 +70,7 @@ func (cn *Connection) notJudged(ctx context.Context, err error) error {
 		}
 		return p
 	}
-	cl, unconnected := cn.Connect(ctx) // says better what is wrong with a connection
+	cl, unconnected := cn.connectOnce(ctx) // says better what is wrong with a connection
 	if unconnected == nil {
 		_ = cl.Close()
 	} else if p, ok := errors.AsType[*problem.Error](unconnected); ok && !errors.Is(p, errAdminPort) {

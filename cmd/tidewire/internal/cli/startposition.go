@@ -22,7 +22,7 @@ type Place struct {
 }
 
 // ErrNoPlace is wrapped by the error of ParseFrom for a text that resembles none of its forms.
-var ErrNoPlace = errors.New("is not a starting point")
+var ErrNoPlace = errors.New("is not")
 
 func placeAt(t time.Time) Place { return Place{Start: client.FromTime(t), Since: t} }
 
@@ -40,9 +40,14 @@ var zoneName = regexp.MustCompile(`^[a-z][a-z/_]{2,}$`)
 
 // ParseFrom reads where to begin: first, last, next, an offset, a time, or how long ago.
 func ParseFrom(s string, now time.Time) (Place, error) {
+	return ParsePlace("--from", "a starting point: give first, last, next", s, now)
+}
+
+// ParsePlace is ParseFrom for any flag or argument. Its errors have the name of that, and say what it should be.
+func ParsePlace(name, wanted, s string, now time.Time) (Place, error) {
 	text, err := config.ParseText(s)
 	if err != nil {
-		return Place{}, fmt.Errorf("--from %w", err)
+		return Place{}, fmt.Errorf("%s %w", name, err)
 	}
 	text = strings.ToLower(text)
 	switch text {
@@ -56,14 +61,14 @@ func ParseFrom(s string, now time.Time) (Place, error) {
 	digits, marked := strings.CutPrefix(text, "offset:")
 	if offset, err := strconv.ParseUint(digits, 10, 64); err == nil {
 		if date := dateIn(digits); date != "" && !marked {
-			return Place{}, fmt.Errorf("--from %s looks like a date: write %s, or offset:%s if it is an offset", s, date, digits)
+			return Place{}, fmt.Errorf("%s %s looks like a date: write %s, or offset:%s if it is an offset", name, s, date, digits)
 		}
 		return Place{Start: client.FromOffset(offset), Word: digits, Year: !marked && offset >= 1990 && offset < 2100}, nil
 	}
 	if grouped.MatchString(digits) {
 		offset, err := config.ParseCount(digits)
 		if err != nil {
-			return Place{}, fmt.Errorf("--from %w", err)
+			return Place{}, fmt.Errorf("%s %w", name, err)
 		}
 		return Place{Start: client.FromOffset(offset), Word: strconv.FormatUint(offset, 10)}, nil
 	}
@@ -72,7 +77,7 @@ func ParseFrom(s string, now time.Time) (Place, error) {
 		case err == nil && seconds >= 0 && seconds < 1e11:
 			return placeAt(time.UnixMilli(int64(seconds * 1000))), nil
 		case err == nil && seconds >= 1e11 && seconds < 1e14:
-			return Place{}, fmt.Errorf("--from %s looks like milliseconds, but @ takes seconds: write @%.3f", s, seconds/1000)
+			return Place{}, fmt.Errorf("%s %s looks like milliseconds, but @ takes seconds: write @%.3f", name, s, seconds/1000)
 		}
 	}
 	ago := strings.TrimSuffix(strings.TrimPrefix(text, "-"), "ago")
@@ -93,11 +98,11 @@ func ParseFrom(s string, now time.Time) (Place, error) {
 			if at.Local.IsZero() { // the name follows an offset from UTC, as Go prints a time
 				return at, nil
 			}
-			return Place{}, fmt.Errorf("--from %q names its time zone: write it as an offset, such as +01:00, or as Z for UTC", s)
+			return Place{}, fmt.Errorf("%s %q names its time zone: write it as an offset, such as +01:00, or as Z for UTC", name, s)
 		}
 	}
-	return Place{}, fmt.Errorf("--from %q %w: give first, last, next, an offset (4711), "+
-		"a time (2026-01-02T15:04:05Z, 2026-01-02 15:04, yesterday, @1767366245) or how long ago (10m)", s, ErrNoPlace)
+	return Place{}, fmt.Errorf("%s %q %w %s, an offset (4711), "+
+		"a time (2026-01-02T15:04:05Z, 2026-01-02 15:04, yesterday, @1767366245) or how long ago (10m)", name, s, ErrNoPlace, wanted)
 }
 
 // dateIn is the date or time, as ParseFrom reads it, that digits seem to mean: 20261218 or 202612181000. "" if they do not.

@@ -126,9 +126,9 @@ WHERE is one of these, as in sub --from:
 
 // seekTo sets where the consumer continues.
 func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
-	at, err := cli.ParseFrom(where, time.Now())
+	at, err := cli.ParsePlace("WHERE", "a starting point: give first, next", where, time.Now())
 	if err != nil {
-		return errors.New(strings.NewReplacer("--from", "WHERE", "first, last, next", "first, next").Replace(err.Error()))
+		return err
 	}
 	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
 	case number == nil:

@@ -10,10 +10,11 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/backup"
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // backupQuotas returns the quotas for a backup.
@@ -78,7 +79,7 @@ func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revoca
 		what := "the streams are restored, but no ACLs, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
 		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
-			if status.Code(err) == codes.Unimplemented || status.Convert(err).Message() == admin.ErrNoCertificates.Error() {
+			if status.Code(err) == codes.Unimplemented || errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
 				unable, err = err, nil
 			}
 			return err

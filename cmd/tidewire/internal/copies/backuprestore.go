@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -21,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -496,8 +496,7 @@ func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context,
 // mayRepeat reports whether the same request may succeed later.
 func mayRepeat(err error) bool {
 	st, _ := status.FromError(err)
-	return st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded ||
-		slices.ContainsFunc(st.Details(), func(d any) bool { _, retry := d.(*errdetails.RetryInfo); return retry })
+	return st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded || errorinfo.Decode(err).Transient()
 }
 
 // connection returns the connection to the admin API of one of the nodes.

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -115,7 +116,7 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 
 // cluster connects to a Tidewire cluster.
 func (s *mirrorSides) cluster(ctx context.Context, cn *cli.Connection) (mirror.Cluster, error) {
-	cl, err := cn.Connect(ctx)
+	cl, err := cn.Connect(ctx, client.WithFailFast(false)) // a mirror runs unattended
 	if err != nil {
 		return mirror.Cluster{}, err
 	}

@@ -3,7 +3,6 @@ package examine
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -65,7 +65,7 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 			err := cn.AdminCall(c.Context(), explain.NodeRequest, "there is no forecast", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 				switch out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request); {
 				case status.Code(err) == codes.InvalidArgument:
-					return cli.Usage(c, errors.New("--if: "+strings.TrimPrefix(status.Convert(err).Message(), "assumptions: ")))
+					return cli.Usage(c, errors.New("--if: "+errorinfo.Decode(err).What))
 				case status.Code(err) == codes.Unimplemented && len(ifs) > 0:
 					return &problem.Error{ID: explain.NoAdminService, What: "there is no forecast", Err: errors.New("the node runs an older version, which does not know --if"),
 						Todo: "upgrade the node, or ask another one with --server"}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -163,8 +163,8 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	// An older node ignores the field mirror, and would create a stream that waits for a backup.
 	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), ValidateOnly: true})
-	if why, refused := strings.CutPrefix(status.Convert(err).Message(), "jetstream_config: "); refused {
-		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, why)
+	if told := errorinfo.Decode(err); told.Field == "jetstream_config" {
+		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, told.What)
 	} else if err != nil {
 		return false, atTarget(err)
 	}

@@ -111,7 +111,7 @@ func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Du
 
 // options are of every client of a benchmark: what is to be acknowledged is, before it is closed, or was waited for.
 func (r *benchRun) options() []client.Option {
-	return append(r.Proof.Options(), client.WithCloseTimeout(100*time.Millisecond))
+	return append(r.Proof.Options(), client.WithFailFast(true), client.WithCloseTimeout(100*time.Millisecond))
 }
 
 // nothing says why an interrupted run has nothing to show, though records may have been answered.

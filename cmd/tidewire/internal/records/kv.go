@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -17,6 +16,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -82,7 +82,7 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	case errors.Is(err, client.ErrUnknownKey):
 		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
-		p.ID, p.Err = explain.KeyChanged, errors.New(strings.TrimPrefix(err.Error(), client.ErrKeyChanged.Error()+": "))
+		p.ID, p.Err = explain.KeyChanged, errors.New(errortext.Unprefixed(err, client.ErrKeyChanged.Error()))
 	case errors.Is(err, client.ErrUnknownStream):
 		p.Todo = "create the KV bucket with `tidewire kv create " + store + "`"
 	case errors.Is(err, client.ErrUnsupported):

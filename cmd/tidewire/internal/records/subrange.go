@@ -100,17 +100,19 @@ func (b bound) over(now time.Time) bool {
 
 // parseUntil parses --until, and checks it against the start.
 func (v *sub) parseUntil(from cli.Place, now time.Time) (bound, error) {
-	at, err := cli.ParseFrom(v.untilText, now)
+	at, err := cli.ParsePlace("--until", "", v.untilText, now)
 	if ahead, ok := strings.CutPrefix(strings.TrimSpace(v.untilText), "+"); ok {
 		var d time.Duration
-		d, err = config.ParseDuration(ahead)
+		if d, err = config.ParseDuration(ahead); err != nil {
+			return bound{}, fmt.Errorf("--until %w", err)
+		}
 		at = cli.Place{Since: now.Add(d)}
 	}
 	last, noOffset := strconv.ParseUint(at.Word, 10, 64)
 	first, _ := strconv.ParseUint(from.Word, 10, 64)
 	switch {
 	case err != nil && !errors.Is(err, cli.ErrNoPlace):
-		return bound{}, errors.New("--until " + strings.TrimPrefix(err.Error(), "--from "))
+		return bound{}, err
 	case noOffset != nil && at.Since.IsZero():
 		return bound{}, fmt.Errorf("--until %q is not an offset (4711), a time (2026-01-02 15:04), how long ago (10m) or how long from now (+10m); "+
 			"--no-follow ends with the newest record", v.untilText)

@@ -278,7 +278,7 @@ func (v *server) notStarted(err error) error {
 		p.ID, p.Code, p.Todo = explain.DataDirNoDir, problem.ExitDataDir, "name a directory: "+v.data+" is a file"
 		return p
 	}
-	switch {
+	switch field, wrong := errors.AsType[*broker.FieldError](err); {
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.What = "the node did not start: " + v.listen + " is in use"
 		p.Err = errors.New("another process listens there, perhaps another node")
@@ -287,7 +287,7 @@ func (v *server) notStarted(err error) error {
 			p.What = "the node did not start: " + e.Addr.String() + " is in use"
 			p.Todo = "stop that process, or change the setting that has this port"
 		}
-	case strings.Contains(err.Error(), "insecure"):
+	case wrong && field.Insecure:
 		p.Todo = "listen on 127.0.0.1, or allow it with --insecure"
 	case p.Code == problem.ExitDataDir && p.ID != explain.ClusterRefused:
 		p.Todo = v.refusedAdvice(err)

@@ -95,9 +95,9 @@ func shortened(key string) string {
 }
 
 func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text string, err error) {
-	at, err := cli.ParseFrom(e.before, time.Now())
+	at, err := cli.ParsePlace("--before", "a place: give next", e.before, time.Now())
 	if err != nil {
-		return "", errors.New(strings.NewReplacer("--from", "--before", "a starting point: give first, last, next,", "a place: give next,").Replace(err.Error()))
+		return "", err
 	}
 	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
 	case number == nil && at.Year && a.Width > 0:

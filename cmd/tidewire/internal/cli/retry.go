@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const retryPause = 250 * time.Millisecond
+
+// whileTransient calls ask again while a node refuses it for a cause that passes by itself. If ctx ends first, it returns
+// the last refusal.
+func whileTransient(ctx context.Context, ask func() error) error {
+	err := ask()
+	for told := refusalIn(err); told != nil && told.Transient; told = refusalIn(err) {
+		select {
+		case <-time.After(retryPause):
+		case <-ctx.Done():
+			return err
+		}
+		next := ask()
+		late := status.Code(next) == codes.DeadlineExceeded || next != nil && ctx.Err() != nil
+		opens := told.Detail == wire.DetailStarting && unconnected(next) // a node that has joined closes its port for a moment
+		if !late && !opens {
+			err = next
+		}
+	}
+	return err
+}
+
+// unconnected reports whether a connection has failed without an answer of a node.
+func unconnected(err error) bool {
+	p, ok := errors.AsType[*problem.Error](err)
+	return ok && refusalIn(err) == nil && slices.Contains([]explain.ID{explain.NotConnected, explain.NotTidewire, explain.Disconnected}, p.ID)
+}
+
+// reworded is an error that is printed in place of another one, and keeps its fields.
+type reworded struct {
+	error
+	original error
+}
+
+func (r *reworded) Unwrap() error { return r.error }
+
+// refusalIn returns the error of the client or of the admin API that err has; nil if there is none.
+func refusalIn(err error) *client.Error {
+	if r, ok := errors.AsType[*reworded](err); ok {
+		err = r.original
+	}
+	if told := errorinfo.Decode(err); told.Reason != "" {
+		return &client.Error{Code: told.Code, Transient: told.Transient(), About: told.About}
+	}
+	e, _ := errors.AsType[*client.Error](err)
+	return e
+}
