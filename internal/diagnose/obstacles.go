@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ import (
 // explainObstacles adds to a finding about a consumer's progress what holds it up, other than its own code.
 func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	if t := s.refusalOf(c); t != nil {
-		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), t.Words)
+		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), cmp.Or(t.Words, t.Code))
 		others := f.Do
 		f.Do, f.refusal = nil, &t.Cause
 		f.do("Correct that, and restart the client if it has stopped retrying.")
