@@ -43,7 +43,8 @@ func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
 	about := func(step *adminv1.AutopilotStep) bool { return step.Node == n.Id }
 	steps := s.Autopilot.GetSteps()
 	for _, step := range steps {
-		if !about(step) || n.Reachable && step.Status == "waits" && step.Kind == "node-down" { // it has just come back
+		justBack := n.Reachable && step.Status == "waits" && step.Kind == "node-down"
+		if !about(step) || justBack {
 			continue
 		}
 		level := levelNote

@@ -105,7 +105,8 @@ func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
 	names := func(cause Cause) bool { return cause.About.Consumer == c.Name }
 	for _, t := range s.refusals(names) {
 		stopped := len(c.Members) == 0 && t.Ago < idle+leastPause
-		if t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String() && names(t.Cause) && (stopped || t.continues()) {
+		blocks := names(t.Cause) && t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String()
+		if blocks && (stopped || t.continues()) {
 			return t
 		}
 	}

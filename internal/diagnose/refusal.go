@@ -122,8 +122,9 @@ const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
 func (t *tally) mayLose() bool {
-	return t.Reason == ReasonSlowReader && t.Protocol == "nats" ||
-		t.Code == OffsetOutOfRange && t.About.Detail == wire.DetailBeyondEnd
+	dropped := t.Reason == ReasonSlowReader && t.Protocol == "nats"
+	resets := t.Code == OffsetOutOfRange && t.About.Detail == wire.DetailBeyondEnd
+	return dropped || resets
 }
 
 // misses reports whether a client keeps being refused because a stream is deleted.

@@ -170,8 +170,8 @@ func (ps *Peers) forgotten(m *memory) string {
 // send no Value.
 func isOldCopy(refusal error) bool {
 	we, ok := errors.AsType[*wire.Error](refusal)
-	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy ||
-		ok && we.Code == wire.CodeDenied && we.Detail == wire.DetailOldCopy
+	byOlderBuild := ok && we.Code == wire.CodeDenied && we.Detail == wire.DetailOldCopy
+	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy || byOlderBuild
 }
 
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or

@@ -138,8 +138,9 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 // update that would bring records back. With check it stores nothing.
 func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
 	note := streamnotes.NATS.In(u.Notes)
-	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal &&
-		(note == "" || note == streamnotes.NATS.In(st.Notes)) {
+	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal
+	sameNote := note == "" || note == streamnotes.NATS.In(st.Notes)
+	if sameFields && sameNote {
 		return nil
 	}
 	rules := streamrules.RulesOf(st)

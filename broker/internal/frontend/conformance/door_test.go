@@ -166,6 +166,7 @@ func TestEveryPackageIsKnown(t *testing.T) {
 		"../../..": {"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
 			"brokertest": nil, "config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil},
 		"..": {"native": nativeDoor, "nats": natsDoor, "natsport": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor,
+			"admin": grpcDoor, "logapi": grpcDoor, "h2flow": nil,
 			"calls": nil, "conformance": nil, "httprules": nil, "inside": nil, "records": nil},
 	} {
 		found, _ := filepath.Glob(parent + "/*/*.go")
