@@ -126,6 +126,8 @@ func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, r
 	custom := gd.Config().Authorizer
 	_, standard := custom.(auth.AllowClients)
 	switch {
+	case action != auth.Peer && gd.joining():
+		return errJoining
 	case standard && gd.Certs == nil && action != auth.Peer:
 		return nil
 	case standard && gd.Certs != nil:
@@ -145,6 +147,15 @@ func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, r
 		}
 	}
 	return nil
+}
+
+// joining reports whether the catalog has not reached the entry that added this node. It may then lack any stream.
+func (gd *Guard) joining() bool {
+	if gd.current.Load() || !gd.Clustered || gd.ByRules() { // the last waits longer, for its rules
+		return false
+	}
+	me := gd.Catalog.State().Nodes[gd.Identity.Node]
+	return me == nil || me.Incarnation < gd.Identity.Incarnation
 }
 
 // decide decides by the rules.
@@ -212,6 +223,9 @@ var (
 	// errNobody refuses a client that has not shown who it is.
 	errNobody = &wire.Error{Code: wire.CodeAuth, Message: "this node has to know who you are: give the client a directory of certificates " +
 		"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)"}
+	errJoining = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		About: wire.About{Detail: wire.DetailStarting}, Message: "this node does not have the catalog of its cluster yet: " +
+			"try again, or use another node. If this lasts, start the nodes that are down"}
 	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
 	// names no nodes and no cause.
 	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: wire.About{Detail: wire.DetailStarting},

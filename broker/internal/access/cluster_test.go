@@ -100,3 +100,17 @@ func TestNoOldRules(t *testing.T) {
 		t.Errorf("after that: %v", err)
 	}
 }
+
+// An open node would otherwise answer from a catalog that lacks streams.
+func TestJoiningNodeWaitsForItsCatalog(t *testing.T) {
+	t.Parallel()
+	n := StartCluster(t, 2)[1]
+	for id, waits := range map[env.Identity]bool{n.Identity: false, {Node: 3, Incarnation: 1}: true, {Node: 2, Incarnation: 2}: true} {
+		starting := env.New(t.Context(), n.Host, *n.Config(), env.Version)
+		starting.Identity, starting.Clustered, starting.Catalog = id, true, n.Catalog
+		err := access.New(starting).Decide(new(access.Answers), new(auth.Identity), auth.Describe, "", nil)
+		if (env.AboutOf(err).Detail == wire.DetailStarting) != waits {
+			t.Errorf("node %d.%d: %v", id.Node, id.Incarnation, err)
+		}
+	}
+}
