@@ -77,7 +77,7 @@ type Cause struct {
 	Consumer string `json:"consumer,omitempty"`
 	Peer     uint64 `json:"peer,omitempty"`
 
-	// About is what a refusal concerns. Other kinds have at most a Detail. If a node counts several together, it has the last.
+	// About is what a refusal concerns. Other kinds have at most a Detail. It has only what all occurrences share.
 	About wire.About `json:"about,omitzero"`
 }
 

@@ -81,8 +81,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
-	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"), 
-prose.Plural(len(s.Consumers), "consumer")+youMaySee(len(s.Withheld) > 0), prose.Rate(published))
+	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"),
+		prose.Plural(len(s.Consumers), "consumer")+youMaySee(len(s.Withheld) > 0), prose.Rate(published))
 	if s.Unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
 	}
@@ -124,7 +124,7 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 func (s *Snapshot) whySubject(r *Report, filter string) {
 	streams := s.capturing(filter)
 	if len(streams) == 0 {
-		r.State = "no stream captures it"
+		r.State = "no stream" + youMaySee(len(s.Hidden) > 0) + " captures it"
 		s.explainUncaptured(&r.Findings, filter)
 		return
 	}
@@ -149,8 +149,11 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 
 // explainUncaptured adds a subject or filter that no stream captures.
 func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
-	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream captures %s.", filter).
+	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream%s captures %s.", youMaySee(len(s.Hidden) > 0), filter).
 		because("Readers get nothing, and only a node for experiments (tidewire dev) creates a stream for a publish.")
+	if len(s.Hidden) > 0 {
+		f.do("If the stream exists, ask an administrator for a permission on this subject.")
+	}
 	first, _, _ := strings.Cut(filter, ".")
 	var names []string
 	for _, t := range s.Targets() {
@@ -189,7 +192,7 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 	examineMoves(found, streams)
 }
 
-// youMaySee follows a count of consumers that may be incomplete.
+// youMaySee follows a count that may be incomplete.
 func youMaySee(withheld bool) string {
 	if withheld {
 		return " that you may see"

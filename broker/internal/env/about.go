@@ -51,3 +51,15 @@ func AboutOf(err error) (a wire.About) {
 	}
 	return AboutOf(errors.Unwrap(err)).Or(a)
 }
+
+// StreamNameOf implements failures.Book.StreamOf.
+func (env *Env) StreamNameOf(subject string) (name string) {
+	for _, st := range env.Catalog.State().Streams {
+		if st.Captures(subject) {
+			if name = st.Name; st.Deleted == 0 {
+				break
+			}
+		}
+	}
+	return name
+}

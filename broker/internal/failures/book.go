@@ -22,13 +22,16 @@ const (
 
 	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
 	mostOfUser = 32  // refusals with a client's name; a user's further ones are counted without it
-	mostApart  = 16  // refusals that are kept apart by what they concern; a user's further ones are not
+	mostApart  = 16  // refusals that are kept apart by their subjects; see aboutLocked
 	mostText   = 512 // bytes
 	logPause   = time.Minute
 )
 
 // Book has the failures of one node. The zero value is ready. Its methods are safe for concurrent use, and do not block.
 type Book struct {
+	// StreamOf returns the name of the stream that captures a subject or has done so, or "". It takes no lock.
+	StreamOf func(subject string) string
+
 	mu      sync.Mutex // its holder takes no other lock
 	entries map[diagnose.Cause]*entry
 	kinds   map[string]*list.List // of *entry, the most recent first
@@ -82,8 +85,8 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	if f.Words != "" && f.Words != e.Words {
 		e.Words, e.Filters, e.Member = strings.Clone(f.Words), f.Filters, strings.Clone(cut(f.Member, 2*mostText))
 	}
-	if f.Words != "" && f.About != e.About {
-		e.About = withNames(f.About, strings.Clone)
+	if f.Words != "" {
+		e.About.Detail = f.About.Detail
 	}
 	if log = now.Sub(e.logged) >= logPause; log {
 		e.logged = now
@@ -91,17 +94,31 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	return log
 }
 
+// aboutLocked returns the part of a cause's About by which the book keeps it apart. With more refusals of a user, that is
+// first only the stream instead of the subject, and then no name.
+func (b *Book) aboutLocked(c diagnose.Cause) wire.About {
+	if c.Kind != diagnose.Refused {
+		return wire.About{}
+	}
+	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{c.User, true}] < most }
+	if c.About.Partition, c.About.HasPartition = 0, false; fits(mostApart) {
+		return c.About
+	}
+	if c.About.Stream == "" && c.About.Subject != "" && b.StreamOf != nil {
+		c.About.Stream = b.StreamOf(c.About.Subject)
+	}
+	if c.About.Subject = ""; fits(mostOfUser) {
+		return c.About
+	}
+	return wire.About{Detail: c.About.Detail}
+}
+
 // entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
 func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
 		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[share]int)
 	}
-	c.About.Partition, c.About.HasPartition = 0, false
-	if c.Kind != diagnose.Refused {
-		c.About = wire.About{}
-	} else if b.entries[c] == nil && b.ofUser[share{c.User, true}] >= mostApart {
-		c.About = wire.About{Detail: c.About.Detail}
-	}
+	c.About = b.aboutLocked(c)
 	e := b.entries[c]
 	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
 		c.Client, c.Topic = "", ""

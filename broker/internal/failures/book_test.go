@@ -128,7 +128,7 @@ func TestTokensAreHidden(t *testing.T) {
 }
 
 func TestRefusalsKeepWhatTheyConcern(t *testing.T) {
-	var b Book
+	b := Book{StreamOf: func(subject string) string { return strings.Split(subject, ".")[0] }}
 	for i := range 1000 {
 		f := denied("shop", "app", "no")
 		f.About = wire.About{Stream: "pay", Partition: uint32(i), HasPartition: true}
@@ -136,11 +136,17 @@ func TestRefusalsKeepWhatTheyConcern(t *testing.T) {
 		f.About = wire.About{Subject: fmt.Sprint("orders.", i)}
 		b.Add(f)
 	}
+	for i := range 100 { // no stream gets the refusals of another
+		f := denied("shop", "app", "no")
+		f.About.Subject = fmt.Sprintf("s%d.new", i)
+		b.Add(f)
+	}
 	totals := make(map[string]uint64)
 	for _, f := range b.Recent() {
 		totals[f.Client+" "+f.About.Stream+f.About.Subject] = f.Total
 	}
-	if len(totals) != mostApart+1 || totals["app pay"] != 1000 || totals["app orders.999"] != 1001-mostApart {
+	if len(totals) != mostOfUser+1 || totals["app s0"] != 1 || totals["app s99"] != 0 ||
+		totals["app pay"] != 1000 || totals["app orders"] != 1001-mostApart {
 		t.Errorf("got %v", totals)
 	}
 	if b.Forget(func(*diagnose.Cause) bool { return true }); len(b.entries)+len(b.ofUser) > 0 {

@@ -324,7 +324,7 @@ func TestFailuresOfOtherTeamsAreHidden(t *testing.T) {
 	}
 	const ofBank = "secret|bank|client-refused|credential-expires|quota-reached|"
 	for role, want := range map[Role]string{Administrator: ofBank + "dropped 5|", bank: ofBank + "dropped 3|",
-		Reader: "dropped 2|address in orders|", Publisher: "dropped 2|", NobodyKnown: ""} {
+		Reader: "dropped 2|address in orders|", Publisher: "", NobodyKnown: ""} {
 		answer, got := m.Browse(role).Call("Examine", `{"withState": true}`, http.StatusOK), ""
 		for word := range strings.SplitSeq(ofBank+"dropped 2|dropped 3|dropped 5|address in orders", "|") {
 			if strings.Contains(answer, word) {

@@ -45,9 +45,37 @@ func TestWhyShowsConsumersOnlyToReaders(t *testing.T) {
 				t.Errorf("why %s tells a publisher that there are no consumers: %s", target, got.Report)
 			}
 		}
-		_, err := why.Examine(t.Context(), &adminv1.ExamineRequest{Kind: diagnose.KindConsumer, Target: "billing"})
+		got, err := why.Examine(t.Context(), &adminv1.ExamineRequest{Target: "secret.plan"})
+		if strings.Contains(got.String(), "No stream that you may see") == (role == Administrator) {
+			t.Errorf("%s asks about a secret subject: %v, %v", role, got, err)
+		}
+		_, err = why.Examine(t.Context(), &adminv1.ExamineRequest{Kind: diagnose.KindConsumer, Target: "billing"})
 		if (status.Code(err) == codes.NotFound) == (role == Administrator) {
 			t.Errorf("%s asks about billing: %v", role, err)
 		}
+	}
+}
+
+// A native consumer may have the name that a NATS consumer has within its stream.
+func TestNATSDenialNamesItsConsumer(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, ServeNATS))
+	as := func(r Role) *NatsClient {
+		c := ConnectNATS(t, m.Node, "", NatsTLS(t, ca.Client(string(r))))
+		c.Expect("PONG")
+		return c
+	}
+	as(Administrator).Ask("$JS.API.CONSUMER.CREATE.orders.billing", `{"config":{"durable_name":"billing","ack_policy":"explicit"}}`, new(any))
+	shop := as(Publisher)
+	shop.Ask("$JS.API.CONSUMER.INFO.orders.billing", "", new(any))
+	shop.Say("PUB $JS.API.CONSUMER.MSG.NEXT.orders.billing " + shop.Inbox + " 0\r\n\r\n")
+	shop.Violation("Publish")
+	counted := make(map[string]uint64)
+	for _, f := range m.Node.Failures.Recent() {
+		counted[f.About.Consumer] += f.Total
+	}
+	if counted["orders.billing"] != 2 {
+		t.Errorf("the refusals concern %v", counted)
 	}
 }

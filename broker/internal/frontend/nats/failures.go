@@ -28,7 +28,7 @@ func (c *conn) refused(reason, words string, about wire.About) {
 
 // refusedWith is refused for an error of the node or of JetStream. what and about describe the request.
 func (c *conn) refusedWith(what string, about wire.About, err error) {
-	reason := diagnose.ReasonOther
+	reason, asked := diagnose.ReasonOther, wire.About{Consumer: about.Consumer} // err has that name without the stream
 	if own, is := errors.AsType[*jsapi.Error](err); is {
 		if own.Routine() {
 			return
@@ -38,7 +38,7 @@ func (c *conn) refusedWith(what string, about wire.About, err error) {
 	} else if we := env.ToWire(err); we != nil {
 		reason = we.Code.String()
 	}
-	c.refused(reason, fmt.Sprintf("%s: %v", what, err), env.AboutOf(err).Or(about))
+	c.refused(reason, fmt.Sprintf("%s: %v", what, err), asked.Or(env.AboutOf(err)).Or(about))
 }
 
 func aboutConsumer(stream, name string) wire.About {

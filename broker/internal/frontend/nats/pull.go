@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -62,7 +61,8 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	c.server.withConsumer(stream, name, c.transit, len(stream)+len(name)+2*len(reply), func(k *consumer, err error) {
 		if err == nil {
 			if err = c.mayConsume(k); err != nil {
-				c.violates("Publish", nextPrefix+stream+"."+name, env.Concerning(err, aboutConsumer(stream, name)))
+				c.refusedWith("Publish", aboutConsumer(stream, name), err)
+				c.sayViolation("Publish", nextPrefix+stream+"."+name, err)
 			}
 		} else if e, is := errors.AsType[*jsapi.Error](err); is && e.Code == 404 {
 			about := aboutConsumer(stream, name)
