@@ -165,10 +165,24 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 		return &Error{Code: wire.CodeUnknownOutcome, Message: "the request may or may not have been carried out", Err: err}
 	case errors.Is(err, ErrDisconnected):
 		return c.sleep(ctx, attempt, 0)
-	case errors.As(err, &e) && c.cfg.retries(e.Retriable, e.Transient) && e.Code != wire.CodeUnknownOutcome:
+	case errors.As(err, &e) && e.Retriable && c.outwaits(e.Detail) && e.Code != wire.CodeUnknownOutcome:
 		return c.sleep(ctx, attempt, e.RetryAfter)
 	}
 	return err
+}
+
+// outwaits reports whether the client repeats a request after a retriable error; see WithFailFast. A node checks its disk
+// once a second, so its first refusals may come after space was freed.
+func (c *Client) outwaits(cause wire.Detail) bool {
+	const recheck, forget = time.Second, 10 * time.Second
+	if !c.cfg.failFast || cause != wire.DetailDiskFull {
+		return true
+	}
+	if first := c.diskFull.Load(); first != nil && time.Since(*first) < forget {
+		return time.Since(*first) < recheck
+	}
+	c.diskFull.Store(new(time.Now()))
+	return true
 }
 
 // sleep waits for the backoff of the attempt, or for least if that

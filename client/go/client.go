@@ -44,8 +44,9 @@ type Client struct {
 	limit     atomic.Int64  // the node's limit for a batch, in bytes
 	turn      atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	refusal   atomic.Pointer[refusal]
-	moves     atomic.Uint64 // counts producers that ended because their stream was deleted
-	replaced  chan struct{} // tells supervise that another connection is the main one
+	diskFull  atomic.Pointer[time.Time] // see outwaits
+	moves     atomic.Uint64             // counts producers that ended because their stream was deleted
+	replaced  chan struct{}             // tells supervise that another connection is the main one
 
 	mu            sync.Mutex
 	closing       bool                 // Close was called: nothing new begins

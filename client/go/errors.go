@@ -27,7 +27,7 @@ type Error struct {
 	Err        error         // the cause, or nil
 
 	// Transient says to wait and repeat the call: the cause passes by itself, as the start of a node does. A full disk
-	// is Retriable, but not Transient.
+	// and a connection quota are Retriable, but not Transient.
 	Transient bool
 	About
 }

@@ -122,14 +122,9 @@ func WithName(name string) Option { return func(c *config) { c.name = name } }
 // that the node has accepted. To keep the order, also use WithMaxInFlightBatches(1).
 func WithoutIdempotence() Option { return func(c *config) { c.idempotent = false } }
 
-// WithFailFast makes publishes and requests fail if a node refuses them for a cause that is not Transient: a full disk.
+// WithFailFast makes publishes and requests fail if nodes refuse them for over a second because of a full disk.
 // Later records may still be stored. By default the client keeps its records, and retries until there is room.
 func WithFailFast(on bool) Option { return func(c *config) { c.failFast = on } }
-
-// retries reports whether the client repeats a request after such an error.
-func (c *config) retries(retriable, transient bool) bool {
-	return transient || retriable && !c.failFast
-}
 
 // WithCompression compresses batches with zstd, except those that would
 // become longer. Batches stay compressed on disk and on the way to consumers.

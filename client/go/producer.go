@@ -596,7 +596,8 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.c.refusal.Store(&refusal{e.Message, e.Detail, time.Now()})
 		fallthrough
 	default:
-		if p.c.cfg.retries(e.Retriable(), e.Transient()) || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
+		waits := e.Retriable() && p.c.outwaits(e.Detail)
+		if waits || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
 			break // damaged on the way; the client's copy is good
 		}
 		if p.dropRefusedLocked(i, b, e) {

@@ -138,7 +138,7 @@ var nodeEntries = []Entry{
 			"catalog.older."},
 	{DiskAlmostFull, "the disk is almost full",
 		"Less space is free than the node wants to keep free (by default the smaller of 5 % and 1 GiB). " +
-			"The node refuses publishes, and clients try again by themselves. Reads, deletes and retention continue.",
+			"The node refuses publishes: commands fail, and other clients retry. Reads, deletes and retention continue.",
 		"Free space, shorten the retention of streams, or delete some streams. " +
 			"A deleted stream gives its space back after its grace time (24 hours, unless streams.delete-grace sets another), or at once " +
 			"with `tidewire stream purge NAME`. The node accepts publishes again within seconds after there is enough space."},

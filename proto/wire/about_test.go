@@ -32,6 +32,7 @@ func TestTransient(t *testing.T) {
 	for e, want := range map[Error]bool{
 		{Code: CodeOverloaded, Bits: ErrorRetriable, About: About{Detail: DetailStarting}}: true,
 		{Code: CodeOverloaded, Bits: ErrorRetriable, About: About{Detail: DetailDiskFull}}: false,
+		{Code: CodeLimit, Bits: ErrorRetriable}:                                            false,
 		{Code: CodeNotLeader, Bits: ErrorRetriable}:                                        true,
 		{Code: CodeUnknownOutcome, Bits: ErrorRetriable}:                                   false,
 		{Code: CodeDenied}: false,

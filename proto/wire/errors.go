@@ -146,9 +146,10 @@ func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
 func (e *Error) Retriable() bool { return e.Bits&ErrorRetriable != 0 }
 
 // Transient reports whether to wait and repeat the request: the cause passes by itself, as the start of a node does.
-// A full disk is retriable too, but needs an operator. After an unknown outcome, a repetition may act twice.
+// A full disk and a quota are retriable too, but need an operator. After an unknown outcome, a repetition may act
+// twice.
 func (e *Error) Transient() bool {
-	return e.Retriable() && e.Detail != DetailDiskFull && e.Code != CodeUnknownOutcome
+	return e.Retriable() && e.Detail != DetailDiskFull && e.Code != CodeLimit && e.Code != CodeUnknownOutcome
 }
 
 // Is returns true for another *Error with the same code. So errors.Is(err, &wire.Error{Code: c}) tests for the code c.

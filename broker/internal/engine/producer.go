@@ -145,7 +145,7 @@ func (en *Engine) writable(part *replica.Partition) error {
 	case part.Gone.Load():
 		return en.replicas.GoneError(part)
 	case en.disk.Space.Full.Load(): // if this node has handed the leadership over, the client must follow it
-		return cmp.Or(part.CheckLeads(), en.disk.Space.Refusal())
+		return cmp.Or(part.CheckLeads(), en.disk.Space.Refusal(part.Stream().Partitions[part.Number].Nodes...))
 	}
 	return nil
 }
