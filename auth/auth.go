@@ -78,7 +78,7 @@ var words = map[Action]string{
 	DescribeAccess:     "see ACLs and tokens",
 	ChangeAccess:       "change ACLs and tokens",
 	TransferLeadership: "move leaderships",
-	ChangeNodes:        "drain or remove nodes, move replicas, switch the autopilot, or recover partitions and dismiss losses",
+	ChangeNodes:        "drain or remove nodes, move replicas, switch the autopilot, finish an upgrade, or recover partitions and dismiss losses",
 	DescribeClients:    "see the connected clients",
 	DisconnectClients:  "disconnect clients",
 	Peer:               "connect as a node",

@@ -96,7 +96,8 @@ func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
 	if !t.Moves() || rs.Tiering.Store != nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream)}
+	return &wire.Error{Code: wire.CodeUnsupported, About: wire.About{Stream: stream},
+		Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream)}
 }
 
 // tierPrefix begins the names of all objects of a partition. The number of a group is never used again, but that of a stream is if the stream is

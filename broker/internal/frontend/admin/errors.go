@@ -60,6 +60,7 @@ func (s *Server) status(method string, request any, err error) error {
 		}
 		f = ours(err)
 	}
+	err = env.Concerning(err, aboutRequest(request))
 	we := &wire.Error{About: env.AboutOf(err)}
 	var more map[string]string
 	if about, ok := errors.AsType[calls.AboutRequest](err); ok {
@@ -105,6 +106,17 @@ func (s *Server) status(method string, request any, err error) error {
 			{Type: f.reason, Subject: s.resource(request), Description: f.message}}})
 	}
 	return build(f.code, f.message, details...)
+}
+
+// aboutRequest returns the stream and the consumer that a request names.
+func aboutRequest(request any) (a wire.About) {
+	if r, ok := request.(interface{ GetStream() string }); ok {
+		a.Stream = r.GetStream()
+	}
+	if r, ok := request.(interface{ GetConsumer() string }); ok && wire.ValidConsumerName(r.GetConsumer()) == nil {
+		a.Consumer = r.GetConsumer()
+	}
+	return a
 }
 
 // fieldOf is the field of the request that an error from another package is about.

@@ -52,6 +52,11 @@ type reworded struct {
 
 func (r *reworded) Unwrap() error { return r.error }
 
+// Concerning gives the fields of a lasting refusal to an error that a command has found by itself.
+func Concerning(err error, about wire.About) error {
+	return &reworded{err, &client.Error{About: about}}
+}
+
 // refusalIn returns the error of the client or of the admin API that err has; nil if there is none.
 func refusalIn(err error) *client.Error {
 	if r, ok := errors.AsType[*reworded](err); ok {

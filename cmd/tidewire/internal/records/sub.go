@@ -383,7 +383,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 // stopped words why reading ended. Of a stream that was deleted a subscription says that it goes on, as one with wildcards does.
 func stopped(err error, filter string) error {
 	if errors.Is(err, client.ErrUnknownStream) {
-		return &problem.Error{ID: explain.Wire(20), What: "reading stopped", Err: fmt.Errorf("the stream that captures %s was deleted", filter)}
+		return &problem.Error{ID: explain.Wire(20), What: "reading stopped",
+			Err: cli.Concerning(fmt.Errorf("the stream that captures %s was deleted", filter), wire.About{Subject: filter})}
 	}
 	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}
 }

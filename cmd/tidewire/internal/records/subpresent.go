@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // readPresent prints what filter selects of what there is now, or the last of that, and goes on with what follows unless told not to.
@@ -50,7 +51,8 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
 	if (v.noFollow || v.until.end > 0) && len(streams) == 0 {
-		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter, Err: fmt.Errorf("no stream captures %s", filter)}
+		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter,
+			Err: cli.Concerning(fmt.Errorf("no stream captures %s", filter), wire.About{Subject: filter})}
 	}
 	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
 	if v.noFollow && !v.until.given() {

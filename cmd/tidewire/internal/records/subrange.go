@@ -51,7 +51,8 @@ func (p *partitionFlag) narrow(streams []client.Stream, filter string) ([]client
 		return streams, nil
 	}
 	refuse := func(code wire.Code, todo, format string, args ...any) ([]client.Stream, error) {
-		return nil, &problem.Error{ID: explain.Wire(uint16(code)), What: "cannot read partition " + p.text, Err: fmt.Errorf(format, args...), Todo: todo}
+		return nil, &problem.Error{ID: explain.Wire(uint16(code)), What: "cannot read partition " + p.text,
+			Err: cli.Concerning(fmt.Errorf(format, args...), wire.About{Stream: p.stream, Subject: filter, Partition: p.number, HasPartition: true}), Todo: todo}
 	}
 	var names []string
 	for i := range streams {

@@ -137,7 +137,8 @@ func checkFilters(old *adminv1.Consumer, filters []string) error {
 		give = "each of these filters as an argument"
 	}
 	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + strings.Join(filters, " and "),
-		Err:  fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[old.Kind], old.Name, reads),
+		Err: cli.Concerning(fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[old.Kind], old.Name, reads),
+			wire.About{Consumer: old.Name}),
 		Todo: "give " + give + ", or another name"}
 }
 

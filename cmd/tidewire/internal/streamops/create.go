@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Create creates a stream. If it existed and has the same configuration, that is no error. what is stream or store.
@@ -30,7 +31,8 @@ func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 			AddDetails(ctx, cn, &j)
 			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
 				return j, st, true, &problem.Error{ID: explain.Wire(21), What: what + " " + cfg.Name + " was not created",
-					Err:  fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
+					Err: cli.Concerning(fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
+						wire.About{Stream: cfg.Name}),
 					Todo: "choose another name, or see the existing stream with `tidewire stream show " + cfg.Name + "`"}
 			}
 			return j, there, true, nil

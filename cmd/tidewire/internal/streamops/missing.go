@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // NoStream returns the error for a stream that could not be found. If the stream is deleted, the error says how to bring it back. If
@@ -35,6 +36,7 @@ func NoStream(ctx context.Context, cn *cli.Connection, what, name string, err er
 		p.Todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
 			"`tidewire stream ls --deleted` lists all deleted streams", name, name)
 	}
+	p.Err = cli.Concerning(p.Err, wire.About{Stream: name})
 	return p
 }
 
