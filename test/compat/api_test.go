@@ -22,8 +22,8 @@ import (
 // newCall matches a call that a gRPC service has gained. The generated client is an interface, so apidiff counts the call as a break.
 var newCall = regexp.MustCompile(`^\./proto/\w+/v1\.\w+ServiceClient\.\w+: added$`)
 
-// newValue matches the constants that may change: the version, and a link that led nowhere.
-var newValue = regexp.MustCompile(`^\./(broker\.Version|deploy/monitoring\.Runbooks): value changed`)
+// newValue matches the constants that may change: the version, the newest format, and a link that led nowhere.
+var newValue = regexp.MustCompile(`^\./(broker\.Version|cluster\.NewestFormat|deploy/monitoring\.Runbooks): value changed`)
 
 // newType matches a name whose type apidiff does not recognise. That also happens if a type has become an alias.
 var newType = regexp.MustCompile(`^\S+(, method set of \S+)?: changed from `)
