@@ -37,7 +37,7 @@ type Snapshot struct {
 	byConsumer map[string]*consumerFailures // the same for failing
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
-	Withheld map[uint64]bool // the streams with consumers that the user may not see
+	Withheld  map[uint64]bool // the streams with consumers that the user may not see
 }
 
 // Node is a member of the cluster, with what it does at present.

@@ -35,8 +35,8 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 			do("Correct the subject or the filter. After a change of the filter, " +
 				"a seek delivers the records that retention has kept; interest retention keeps none.")
 		if len(filters) > 0 {
-f.because("Consumer %s.", prose.SomeNames(filters))
-}
+			f.because("Consumer %s.", prose.SomeNames(filters))
+		}
 		if t.Words != "" {
 			f.because("A new record has the subject %s.", t.Words)
 		}

@@ -90,7 +90,7 @@ func (s shop) place(lost []uint64, added int) map[uint64][]uint64 {
 }
 
 func allShown(*adminv1.ConsumerForecast) bool { return true }
-func nothingHidden(string) bool { return false }
+func nothingHidden(string) bool               { return false }
 
 func ask(t *testing.T, c *Cluster, all ...*assumption) *answer {
 	t.Helper()
