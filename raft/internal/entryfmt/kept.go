@@ -25,7 +25,7 @@ func isKept(payload []byte) bool {
 	return len(payload) >= KeptHeaderBytes && payload[0] == KeptVersion && payload[1] == KindKept
 }
 
-// keptDescriptors describes the batches of a part of an entry. Their producers are no longer known.
+// keptDescriptors describes the batches of a part of an entry. Their producers are unknown.
 func keptDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
 	var all []Descriptor
 	offset := e.Base

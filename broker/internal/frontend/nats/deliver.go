@@ -22,7 +22,7 @@ type message struct {
 	without *conn       // this client does not
 	group   string      // only a member of this group does
 	routed  bool        // it comes from another node: only clients of this node do, and without group only plain subscribers
-	passed  bool        // another node has sent it for a member of group who has left
+	passed  bool        // another node has sent it for a member of group that has left
 	from    *tails.Tail // it is a new record of a stream: only subscriptions that are older do
 	offset  uint64      // of that record
 
