@@ -83,7 +83,8 @@ func (m *moving) ends(c *mirrorRun, code int, words string) string {
 // publish stores count messages at the source, each with a header.
 func (m *moving) publish(subject string, count int) {
 	for i := range count {
-		_, err := m.from.PublishMsgAsync(&nats.Msg{Subject: subject, Data: fmt.Append(nil, i), Header: nats.Header{"Number": {fmt.Sprint(i), "again"}}})
+		_, err := m.from.PublishMsgAsync(&nats.Msg{Subject: subject, Data: fmt.Append(nil, i), Header: nats.Header{"Number": {fmt.Sprint(i), "again"}}},
+			jetstream.WithStallWait(patience))
 		must(m.t, err)
 	}
 	<-m.from.PublishAsyncComplete()
