@@ -137,7 +137,7 @@ func (p *patient) await(r remedy, what string, done func(diagnose.Findings) bool
 func (p *patient) grow(count int) {
 	for i := len(p.nodes); i < count; i++ {
 		cfg := broker.Config{Address: "127.0.0.1:0", DataDir: p.t.TempDir(), Join: p.env["TIDEWIRE_SERVER"],
-			Certs: p.env["TIDEWIRE_CERTS"], AutopilotDownAfter: 5 * time.Second}
+			Certs: p.env["TIDEWIRE_CERTS"], AutopilotDownAfter: 5 * time.Second, AutopilotFill: 1}
 		if cfg.Certs == "" {
 			cfg.Secret = "a secret of the tests"
 		}
