@@ -27,9 +27,12 @@ for file in $protos; do
 done
 # Errors, help, alerts and the service name these pages.
 pages=$(grep -aohE 'docs/((guides|reference)/[a-z-]+|runbooks|README)\.md' "$dir/root/usr/bin/tidewire" ../systemd/tidewire.service | sort -u)
-for file in $pages; do
-	cmp "../../$file" "$dir/root/usr/share/doc/tidewire/$file" || fail "the package lacks $file"
-	cmp "../../$file" "$dir/archive/$file" || fail "the archive lacks $file"
+for manual in "$dir/root/usr/share/doc/tidewire" "$dir/archive"; do
+	for file in $pages; do [ -s "$manual/$file" ] || fail "$manual lacks $file"; done
+	links=$(grep -roP --include '*.md' '\]\(\K[\w./-]*[./][\w./-]+(?=[#)])' "$manual")
+	while IFS=: read -r page link; do
+		[ -e "${page%/*}/$link" ] || fail "$page links to $link, which is not installed"
+	done <<<"$links"
 done
 [ "$(find "$dir/root" -type f -printf '%T@\n' | sort -u | wc -l)" = 1 ] || fail "not every file has the time of the commit, so two builds differ"
 # The SBOM has exactly those libraries of npm whose licences the console shows.

@@ -102,6 +102,9 @@ func (r *release) copySources() error {
 	}
 	for _, path := range r.sources {
 		text, err := fs.ReadFile(source, path)
+		if strings.HasSuffix(path, ".md") {
+			text = r.withoutSourceLinks(path, text)
+		}
 		if err == nil {
 			err = write(r.shared(path), text)
 		}
@@ -110,6 +113,25 @@ func (r *release) copySources() error {
 		}
 	}
 	return nil
+}
+
+var relativeLink = regexp.MustCompile(`\[([^][]+)\]\(([^)#: ]+)(#[^)]*)?\)`)
+
+// withoutSourceLinks replaces each link to a file outside the manual with its path in the source.
+func (r *release) withoutSourceLinks(page string, text []byte) []byte {
+	return relativeLink.ReplaceAllFunc(text, func(link []byte) []byte {
+		parts := relativeLink.FindSubmatch(link)
+		target := filepath.Join(filepath.Dir(page), string(parts[2]))
+		_, missing := os.Stat(filepath.Join(r.root, target)) // Go code may look like a link
+		if missing != nil || inManual(target) {
+			return link
+		}
+		return fmt.Appendf(nil, "%s (in the source: `%s`)", parts[1], target)
+	})
+}
+
+func inManual(path string) bool {
+	return strings.HasPrefix(path, "docs/") || filepath.Dir(path) == "." && strings.HasSuffix(path, ".md")
 }
 
 func write(name string, text []byte) error {

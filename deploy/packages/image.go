@@ -80,8 +80,14 @@ func (r *release) imageFiles(dir string) error {
 			return err
 		}
 	}
-	if err := os.CopyFS(filepath.Join(dir, "usr/share/doc/tidewire/docs"), os.DirFS(r.shared("docs"))); err != nil {
-		return err
+	for _, path := range r.sources {
+		text, err := os.ReadFile(r.shared(path))
+		if err == nil && inManual(path) {
+			err = write(filepath.Join(dir, "usr/share/doc/tidewire", path), text)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	goroot, err := output("go", "env", "GOROOT")
 	if err != nil {
