@@ -77,7 +77,8 @@ type Cause struct {
 	Consumer string `json:"consumer,omitempty"`
 	Peer     uint64 `json:"peer,omitempty"`
 
-	// About is what a refusal concerns. Other kinds have at most a Detail. It has only what all occurrences share.
+	// About is what a refusal concerns. Other kinds have at most a Detail. It has only what all occurrences share,
+	// except the subject: with too many in a stream, that is the last one.
 	About wire.About `json:"about,omitzero"`
 }
 

@@ -88,6 +88,9 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	if f.Words != "" {
 		e.About.Detail = f.About.Detail
 	}
+	if e.key.About.Stream != "" && e.About.Subject != f.About.Subject { // without one, it would concern all subjects of the stream
+		e.About.Subject = strings.Clone(f.About.Subject)
+	}
 	if log = now.Sub(e.logged) >= logPause; log {
 		e.logged = now
 	}
