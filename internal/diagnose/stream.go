@@ -61,6 +61,9 @@ func (st *Stream) keeps() string {
 	if limits := st.limits(); len(limits) > 0 {
 		return "keeps " + strings.Join(limits, ", or ")
 	}
+	if st.RemovesFinished != "" {
+		return "keeps records until they are acked"
+	}
 	return "keeps all records for ever"
 }
 
@@ -171,6 +174,9 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)
 	switch {
 	case a.Records == 0 || st.Restoring:
+	case len(st.limits()) == 0 && st.RemovesFinished != "":
+		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s %s, and uses %s.", st.Name, st.keeps(), prose.Size(a.Bytes)).
+			because("It has no limit, so it grows while a consumer lags.").do("See the lag:", "consumer", "ls")
 	case len(st.limits()) == 0:
 		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
 			because("Reading or acknowledging a record does not delete it.").do(seeRetention, "stream", "show", st.Name).
