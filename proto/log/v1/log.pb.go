@@ -1485,7 +1485,11 @@ type Problem struct {
 	// The offset at which reading continues, if the reason is OFFSET_RANGE or DATA_LOSS.
 	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	// The id of the reason, for `tidewire explain`.
-	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	// The stream of the records.
+	Stream string `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Their partition. Missing if the problem concerns the whole stream.
+	Partition     *uint32 `protobuf:"varint,6,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1546,6 +1550,20 @@ func (x *Problem) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *Problem) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *Problem) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
 }
 
 type WatchNodeRequest struct {
@@ -2532,12 +2550,16 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x03(\v2\x17.tidewire.log.v1.RecordR\arecords\x127\n" +
 	"\tcommitted\x18\x02 \x03(\v2\x19.tidewire.log.v1.PositionR\tcommitted\x122\n" +
 	"\aproblem\x18\x03 \x01(\v2\x18.tidewire.log.v1.ProblemR\aproblem\x127\n" +
-	"\tpositions\x18\x04 \x03(\v2\x19.tidewire.log.v1.PositionR\tpositions\"c\n" +
+	"\tpositions\x18\x04 \x03(\v2\x19.tidewire.log.v1.PositionR\tpositions\"\xac\x01\n" +
 	"\aProblem\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\x12\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\x12\x16\n" +
+	"\x06stream\x18\x05 \x01(\tR\x06stream\x12!\n" +
+	"\tpartition\x18\x06 \x01(\rH\x00R\tpartition\x88\x01\x01B\f\n" +
+	"\n" +
+	"_partition\"\x12\n" +
 	"\x10WatchNodeRequest\"\xc7\x01\n" +
 	"\x11WatchNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1a\n" +
@@ -2733,6 +2755,7 @@ func file_log_v1_log_proto_init() {
 		(*Answer_Reject)(nil),
 		(*Answer_Extend)(nil),
 	}
+	file_log_v1_log_proto_msgTypes[16].OneofWrappers = []any{}
 	file_log_v1_log_proto_msgTypes[25].OneofWrappers = []any{
 		(*PutValueRequest_Create)(nil),
 		(*PutValueRequest_Revision)(nil),

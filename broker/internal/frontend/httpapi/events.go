@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -132,7 +133,7 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		var fields []byte
 		switch p := r.Problem; {
 		case p != nil:
-			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id}
+			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id, Fields: errorinfo.Fields{Stream: p.Stream, Partition: p.Partition}}
 			if p.Offset > 0 {
 				gap.NextOffset = &p.Offset
 			}

@@ -80,7 +80,7 @@ func testGaps(t *testing.T, n *node.Node, u *user) {
 
 	u.expire(n, st, 3)
 	s = u.follow("gaps.mine", "Last-Event-ID", old)
-	s.expect("gap", "OFFSET_RANGE", `"next_offset":3`)
+	s.expect("gap", "OFFSET_RANGE", `"next_offset":3`, `"stream":"gaps","partition":0`)
 	s.values("3")
 }
 
@@ -92,13 +92,13 @@ func testMadeAnew(t *testing.T, n *node.Node, u *user) {
 	s.values("old 0", "old 1")
 	old := s.id
 	Administer(t, n).Delete("anew")
-	s.expect("gap", "UNKNOWN_STREAM")
+	s.expect("gap", "UNKNOWN_STREAM", `"stream":"anew"}`)
 	CreateOn(t, n, cluster.StreamSpec{Name: "anew"})
 	u.publish("anew", "new 0")
 	s.values("new 0")
 
 	away := u.open("anew", "Last-Event-ID", old) // was not connected meanwhile
-	away.expect("gap", "UNKNOWN_STREAM")
+	away.expect("gap", "UNKNOWN_STREAM", `"stream":"anew"}`)
 	away.expect("ready")
 	away.values("new 0")
 
@@ -107,7 +107,7 @@ func testMadeAnew(t *testing.T, n *node.Node, u *user) {
 		t.Fatal(err)
 	}
 	away = u.open("anew", "Last-Event-ID", away.id)
-	away.expect("gap", "UNKNOWN_STREAM")
+	away.expect("gap", "UNKNOWN_STREAM", `"stream":"anew"}`)
 	away.expect("ready")
 	u.publish("anew", "new 1")
 	u.follow("anew?last_event_id=" + url.QueryEscape(away.id)).values("new 1")
@@ -365,7 +365,7 @@ func TestResumeWhilePartitionIsDown(t *testing.T) {
 	}
 	StartNode(t, nodes[down].Disk.Data.Dir, InCluster(other))
 	for _, s := range readers {
-		s.expect("gap", "was restored", "at offset 0")
+		s.expect("gap", "was restored", "at offset 0", `"partition":`)
 		s.values("a", "b")
 	}
 	put(0, "d")

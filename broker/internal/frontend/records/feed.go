@@ -108,7 +108,7 @@ func (f *feed) add(r *logv1.ConsumeStreamResponse) {
 
 // deleted adds the notice that a stream was deleted.
 func (f *feed) deleted(stream string) {
-	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream,
+	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Stream: stream},
 		Message: "stream " + stream + " was deleted: its records after the last position are missing, if it had any"})})
 }
 
@@ -167,7 +167,10 @@ func problemOf(err error) *logv1.Problem {
 	if !ok || errors.Is(err, client.ErrOtherRecords) {
 		return nil
 	}
-	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String()}
+	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String(), Stream: we.Stream}
+	if we.HasPartition && we.Code != wire.CodeUnknownStream {
+		p.Partition = &we.Partition
+	}
 	switch we.Code {
 	case wire.CodeOffsetRange, wire.CodeDataLoss:
 		p.Offset = we.Value

@@ -189,7 +189,8 @@ func (c *checks) apply(positions []client.Position, f *feed) []client.Position {
 	for at, k := range c.open {
 		if k.first < k.saved.Offset {
 			delete(c.open, at)
-			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeOffsetRange, Value: k.first, Message: fmt.Sprintf(
+			about := wire.About{Stream: k.saved.Stream, Partition: at.partition, HasPartition: true}
+			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeOffsetRange, About: about, Value: k.first, Message: fmt.Sprintf(
 				"stream %s was restored from a copy that ends before offset %d of partition %d: reading continues with the new records, at offset %d",
 				k.saved.Stream, k.saved.Offset, at.partition, k.first)})})
 		}
