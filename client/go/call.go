@@ -171,15 +171,14 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	return err
 }
 
-// outwaits reports whether the client repeats a request after a retriable error; see WithFailFast. A node checks its disk
-// once a second, so its first refusals may come after space was freed.
+// outwaits reports whether the client repeats a request after a retriable error; see WithFailFast.
 func (c *Client) outwaits(cause wire.Detail) bool {
-	const recheck, forget = time.Second, 10 * time.Second
+	const forget = 10 * time.Second
 	if !c.cfg.failFast || cause != wire.DetailDiskFull {
 		return true
 	}
 	if first := c.diskFull.Load(); first != nil && time.Since(*first) < forget {
-		return time.Since(*first) < recheck
+		return time.Since(*first) < link.DiskRecheck
 	}
 	c.diskFull.Store(new(time.Now()))
 	return true

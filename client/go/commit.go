@@ -19,12 +19,13 @@ func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 		for _, r := range records {
 			of := c.m.parts[partitionKey{r.streamID, r.Partition}]
 			if of == nil {
-				failed = notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+				about := About{Stream: r.Stream, Partition: r.Partition, HasPartition: true, Consumer: c.m.ask.Consumer}
+				failed = notHeld(about, "%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
 				continue
 			}
 			p := of.kind.(*consumerPart)
 			if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
-				failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered", r.Offset, of)
+				failed = notHeld(of.about(), "this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered", r.Offset, of)
 				continue
 			}
 			goals = append(goals, commitGoal{p, p.turn, r.Offset + 1})

@@ -86,7 +86,7 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	if d := cfg.recordTime; d > 0 {
 		out.overtime = func() func() bool {
 			return time.AfterFunc(d, func() {
-				m.end(notHeld("the application has worked on a record for %s, so it has left consumer %s", d, name))
+				m.end(notHeld(About{Consumer: name}, "the application has worked on a record for %s, so it has left consumer %s", d, name))
 			}).Stop
 		}
 	}
@@ -293,11 +293,11 @@ func (c *Consumer) commitLocked() {
 }
 
 func (p *consumerPart) lostError() error {
-	return notHeld("this member has lost its place in %s: the records that were not committed are redelivered", p)
+	return notHeld(p.about(), "this member has lost its place in %s: the records that were not committed are redelivered", p)
 }
 
-func notHeld(format string, args ...any) error {
-	return &Error{Code: wire.CodeNotHeld, Message: fmt.Sprintf(format, args...)}
+func notHeld(about About, format string, args ...any) error {
+	return &Error{Code: wire.CodeNotHeld, About: about, Message: fmt.Sprintf(format, args...)}
 }
 
 // Close commits the processed records, unless the consumer has ManualCommit, and leaves the consumer. Other members

@@ -104,7 +104,8 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 
 func (c *deliveredRecords) damaged(err error) error {
 	c.runs, c.batches = nil, nil
-	return &Error{Code: wire.CodeBadChecksum, Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base), Err: err}
+	return &Error{Code: wire.CodeBadChecksum, About: c.d.session.p.about(),
+		Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base), Err: err}
 }
 
 func (c *deliveredRecords) unreadable(first uint64, err error) error {

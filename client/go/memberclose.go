@@ -90,7 +90,7 @@ func (m *member) confirmAll(ctx context.Context) error {
 }
 
 func (p *memberPart) unconfirmedError() error {
-	return &Error{Code: wire.CodeUnknownOutcome, Message: fmt.Sprintf(
+	return &Error{Code: wire.CodeUnknownOutcome, About: p.about(), Message: fmt.Sprintf(
 		"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered", p.m.ask.Consumer, p)}
 }
 

@@ -33,6 +33,10 @@ type memberPart struct {
 func (p *memberPart) id() PartitionID { return PartitionID{p.stream.name, p.number} }
 func (p *memberPart) String() string  { return p.id().String() }
 
+func (p *memberPart) about() About {
+	return About{Stream: p.stream.name, Partition: p.number, HasPartition: true, Consumer: p.m.ask.Consumer}
+}
+
 // partKind is what a consumer or a queue knows of one partition. All methods are called with the lock of the member.
 type partKind interface {
 	joined(s *memberSession)                                    // the leader has accepted the member
@@ -115,7 +119,7 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		p.m.undecided = e.Message
 		p.m.c.cfg.logger.Warn("a consumer waits for another stream", "partition", p, "error", err)
 		return e.RetryAfter, "", true
-	case e.Retriable || e.Code == wire.CodeNotLeader:
+	case e.Retriable && p.m.c.outwaits(e.Detail), e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true
 	}
 	p.m.endLocked(fmt.Errorf("consumer %s, partition %s: %w", p.m.ask.Consumer, p, err))

@@ -137,7 +137,8 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 	case err != nil:
 		return fmt.Errorf("tidewire: checking the position in %s: %w", id, err)
 	case first < p.Offset:
-		return &Error{Code: wire.CodeOffsetRange, Value: first, Err: ErrOtherRecords, Message: fmt.Sprintf(
+		about := About{Stream: p.Stream, Partition: p.Partition, HasPartition: true}
+		return &Error{Code: wire.CodeOffsetRange, About: about, Value: first, Err: ErrOtherRecords, Message: fmt.Sprintf(
 			"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: "+
 				"continue at offset %d, from where on the application had none of the records", p.Stream, p.Partition, p.Offset, first)}
 	}

@@ -22,7 +22,7 @@ const (
 var connectionEntries = []Entry{
 	{Refused, "connection refused",
 		"The machine answers, but no process listens on that port.",
-		"Check that the node is running and that this is its address. " +
+		"Check that the node is running and that this is its address. `tidewire health --wait 30s` waits for a node that starts. " +
 			"`tidewire context ls` shows the address in use, and --server or TIDEWIRE_SERVER names another. " +
 			"`tidewire dev` starts a node to try things on."},
 	{UnknownHost, "unknown host",

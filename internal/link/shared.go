@@ -55,3 +55,7 @@ func PublisherOf(ctx context.Context) *Publisher {
 	p, _ := ctx.Value(publisherKey{}).(*Publisher)
 	return p
 }
+
+// DiskRecheck is how long nodes may still report a full disk after space was freed. A client that does not wait for space
+// repeats its request for that long.
+const DiskRecheck = 1750 * time.Millisecond

@@ -46,6 +46,9 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 	if _, refused := errors.AsType[identityError](err); refused && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
 		return false, nil
 	}
+	if err == nil && !p.ready() {
+		err = a.consumers.CheckRoom(a.part.Stream(), a.part.Number)
+	}
 	return p.ready(), err
 }
 

@@ -370,6 +370,11 @@ func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]b
 	return silent
 }
 
+// CheckRoom implements admin.Consumers.
+func (cs *Consumers) CheckRoom(st *cluster.Stream, partition uint32) error {
+	return cs.peers.CheckRoom(st, partition)
+}
+
 // ChangeConsumer implements admin.Consumers.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	if change.Reject != nil { // an older version would move the consumer

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,8 +33,6 @@ type Space struct {
 	look     chan struct{} // asks WatchDisk for a look at the disk
 	since    time.Time     // when the disk became full; only lookAtDisk uses it
 	identity fs.FileInfo   // of the data directory
-
-	AlsoFull atomic.Pointer[[]uint64] // other nodes whose disks are full; known only while this one is
 
 	mu       sync.Mutex // guards the fields below; never held for long
 	room     int64      // bytes free above the floor at the last look, less what had been admitted by then
@@ -169,20 +166,11 @@ func (d DiskState) RoomForLogs(logs int, segmentBytes int64) bool {
 	return d.Floor == 0 || int64(logs)*(min(firstGrowth, segmentBytes)+manifest) <= max(d.Free-d.Floor, (d.Free-d.Floor/4)/2)
 }
 
-// Refusal is the error for a client whose request would use the disk. replicas are the nodes of the partition,
-// including this one, if there is any. The error is transient while a majority of them has room, as one will take over.
-func (s *Space) Refusal(replicas ...uint64) error {
-	withRoom := len(replicas) - 1
-	if full := s.AlsoFull.Load(); full != nil {
-		for _, node := range *full {
-			if slices.Contains(replicas, node) {
-				withRoom--
-			}
-		}
-	}
+// Refusal is the error for a client whose request would use the disk. It is transient if another node may take over.
+func (s *Space) Refusal(othersMay bool) *wire.Error {
 	e := &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),
 		Message: s.state().Why() + "; nothing is stored until then"}
-	if s.Stays.Load() && withRoom <= len(replicas)/2 {
+	if s.Stays.Load() && !othersMay {
 		e.Detail = wire.DetailDiskFull
 	}
 	return e

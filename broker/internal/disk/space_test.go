@@ -12,8 +12,8 @@ func TestRefusalNamesWhatIsCompared(t *testing.T) {
 	const floor, taken = 800, 30
 	s := &Space{look: make(chan struct{}, 1)}
 	s.endLook(s.beginLook(), floor+50, 1<<20, floor, taken)
-	if want := "850 bytes are free; publishes resume when 930 are (800 are kept free)"; !strings.Contains(s.Refusal().Error(), want) {
-		t.Errorf("it says %q", s.Refusal())
+	if want := "850 bytes are free; publishes resume when 930 are (800 are kept free)"; !strings.Contains(s.Refusal(false).Error(), want) {
+		t.Errorf("it says %q", s.Refusal(false))
 	}
 	if room := s.endLook(s.beginLook(), s.resume.Load(), 1<<20, floor, taken); room != floor/resumeShare {
 		t.Errorf("with the named number free there is room for %d, want %d", room, floor/resumeShare)
@@ -21,8 +21,8 @@ func TestRefusalNamesWhatIsCompared(t *testing.T) {
 	// In a burst, publishes are refused before a look says that the disk is full.
 	s.endLook(s.beginLook(), 10*floor, 1<<20, floor, 0)
 	s.CountWrite(10 * floor)
-	if !s.Full.Load() || !strings.Contains(s.Refusal().Error(), "after the next check") {
-		t.Errorf("it says %q", s.Refusal())
+	if !s.Full.Load() || !strings.Contains(s.Refusal(false).Error(), "after the next check") {
+		t.Errorf("it says %q", s.Refusal(false))
 	}
 }
 

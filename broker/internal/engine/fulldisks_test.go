@@ -4,13 +4,17 @@ package engine_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/errorinfo"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -56,4 +60,41 @@ func TestFailFastOnFullDisks(t *testing.T) {
 	if err := publish(); err != nil {
 		t.Errorf("right after space was freed: %v", err)
 	}
+}
+
+// A leader with room refuses what its full followers would not take.
+func TestFailFastOnFullFollowers(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 3})
+	leader := LeaderOf(t, nodes, st)
+	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
+	PutConsumer(t, leader, st.ID, "old", Positions("a"))
+	for _, n := range followers {
+		FillDisk(t, n)
+	}
+	Eventually(t, "the leader knows", func() bool { return leader.Peers.CheckRoom(st, 0) != nil })
+	c, err := client.Connect(t.Context(), leader.Addr().String(), client.WithFailFast(true))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	defer consume.Of(ReplicaOn(t, leader, st)).Claim("new")() // as a join that came before the leader knew
+	_, published := c.Publish(Short(t), client.Message{Subject: "a"})
+	_, joined := c.Consumer(Short(t), "new", "a")
+	for what, err := range map[string]error{"publish": published, "join": joined} {
+		if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != wire.CodeOverloaded || e.Transient || e.Stream != "a" {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	admin := adminv1.NewConsumerServiceClient(Administer(t, leader).Conn)
+	_, err = admin.DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: "old"})
+	if e := errorinfo.Decode(err); e.Detail != wire.DetailDiskFull || e.Consumer != "old" {
+		t.Errorf("removing a consumer: %v", err)
+	}
+	if end := ReplicaOn(t, leader, st).Raft.Log().Bounds().End; end != 0 {
+		t.Errorf("the leader has written %d refused records", end)
+	}
+	StopNode(t, followers[0])
+	Eventually(t, "a node that is down may have room", func() bool { return leader.Peers.CheckRoom(st, 0) == nil })
 }

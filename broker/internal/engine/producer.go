@@ -141,11 +141,16 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 
 // writable returns an error unless a partition takes records at present.
 func (en *Engine) writable(part *replica.Partition) error {
-	switch {
-	case part.Gone.Load():
+	if part.Gone.Load() {
 		return en.replicas.GoneError(part)
-	case en.disk.Space.Full.Load(): // if this node has handed the leadership over, the client must follow it
-		return cmp.Or(part.CheckLeads(), en.disk.Space.Refusal(part.Stream().Partitions[part.Number].Nodes...))
+	}
+	st := part.Stream()
+	err := en.peers.CheckRoom(st, part.Number)
+	if err == nil && en.disk.Space.Full.Load() {
+		err = en.disk.Space.Refusal(len(st.Partitions[part.Number].Nodes) > 1)
+	}
+	if err != nil { // if this node has handed the leadership over, the client must follow it
+		return cmp.Or(part.CheckLeads(), err)
 	}
 	return nil
 }

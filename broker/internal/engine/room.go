@@ -45,7 +45,7 @@ func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas ui
 	case others > en.replicasOf(1, replicas)/2:
 		return nil
 	case mine.Full:
-		return en.disk.Space.Refusal()
+		return en.disk.Space.Refusal(false)
 	}
 	return &wire.Error{Code: wire.CodeLimit, About: wire.About{Stream: stream}, Message: fmt.Sprintf(
 		"the disks have no room for %d more partitions of stream %q on each node: free space, or use fewer partitions", share, stream)}

@@ -2,22 +2,88 @@ package peer
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// WatchFullDisks runs until the node stops. While its disk is full, it asks the other nodes whether theirs are.
-func (ps *Peers) WatchFullDisks() {
-	for range ps.Every(time.Second) {
-		var full []uint64
-		if ps.disk.Space.Full.Load() {
-			ctx, cancel := context.WithTimeout(ps.Ctx, time.Second)
-			for r := range AskAll[bool](ctx, ps, ps.Everyone(ps.Catalog.State())[1:], askDiskFull, nil) {
-				if r.Reply {
-					full = append(full, r.Node)
-				}
+const (
+	// reportEvery is how often a node tells the others that its disk stays full.
+	reportEvery = 500 * time.Millisecond
+	// reportLife is how long such a report counts. A silent node may have room, so clients wait for it.
+	reportLife = 3 * time.Second
+)
+
+type diskReport struct {
+	Node uint64 `json:"node"`
+	Full bool   `json:"full"`
+}
+
+// fullDisks has the nodes whose disks stay full, including this one.
+type fullDisks struct {
+	until sync.Map    // when its report expires, by node
+	some  atomic.Bool // a node has reported; until then, publishes need no lookups
+}
+
+func (f *fullDisks) hear(_ context.Context, r diskReport) (Nothing, error) {
+	if r.Full {
+		f.until.Store(r.Node, time.Now().Add(reportLife))
+		f.some.Store(true)
+	} else {
+		f.until.Delete(r.Node)
+	}
+	return Nothing{}, nil
+}
+
+func (f *fullDisks) hasRoom(node uint64) bool {
+	until, reported := f.until.Load(node)
+	return !reported || time.Now().After(until.(time.Time))
+}
+
+// ReportFullDisk runs until the node stops. It tells all nodes while its disk stays full, and once when that ends.
+func (ps *Peers) ReportFullDisk() {
+	told := false
+	for range ps.Every(reportEvery) {
+		full := ps.disk.Space.Stays.Load()
+		if full || told {
+			ctx, cancel := context.WithTimeout(ps.Ctx, reportEvery)
+			for range AskAll[Nothing](ctx, ps, ps.Everyone(ps.Catalog.State()), askDiskFull, diskReport{ps.Identity.Node, full}) {
 			}
 			cancel()
 		}
-		ps.disk.Space.AlsoFull.Store(&full)
+		told = full
 	}
+}
+
+// CheckRoom returns an error if full disks leave a partition with several replicas no majority. Full followers take
+// neither records nor changes of consumers. It does not block.
+func (ps *Peers) CheckRoom(st *cluster.Stream, partition uint32) error {
+	if !ps.full.some.Load() || int(partition) >= len(st.Partitions) { // the stream may just have grown
+		return nil
+	}
+	p := &st.Partitions[partition]
+	withRoom := 0
+	for _, node := range p.Nodes {
+		if ps.full.hasRoom(node) {
+			withRoom++
+		}
+	}
+	voters := min(len(p.Nodes)-len(p.Joining), len(p.Wanted())) // the fewest during a move
+	if len(p.Nodes) == 1 || withRoom > voters/2 {
+		return nil
+	}
+	var full []string
+	for _, node := range slices.DeleteFunc(slices.Sorted(slices.Values(p.Nodes)), ps.full.hasRoom) {
+		full = append(full, fmt.Sprint("node ", node))
+	}
+	e := ps.disk.Space.Refusal(false)
+	e.About = wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailDiskFull}
+	e.Message = "the disk is almost full on " + strings.Join(full, " and ") + "; nothing is stored until a majority of the replicas has room"
+	return e
 }

@@ -37,6 +37,7 @@ type Peers struct {
 	starts  *disk.Starts
 	stamps  stamps
 	hearing *hearing
+	full    fullDisks
 
 	dialErrors sync.Map // the result of the last dial, by raft.ServerID
 
@@ -105,7 +106,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
 	Handle(ps, askLastWords, ps.hearLastWords)
-	Handle(ps, askDiskFull, func(context.Context, Nothing) (bool, error) { return ps.disk.Space.Full.Load(), nil })
+	Handle(ps, askDiskFull, ps.full.hear)
 	Handle(ps, askReady, ps.answerReady)
 	Handle(ps, askDiskLost, ps.answerDiskLost)
 	Handle(ps, AskClock, func(context.Context, Nothing) (int64, error) { return ps.Config().Clock().UnixMilli(), nil })

@@ -46,7 +46,7 @@ const (
 	AskVerified     Question = 38 // a group and a move; whether the replica has checked and repaired its log
 	askLastWords    Question = 39 // lastWords; nothing
 	askReady        Question = 40 // nothing; whether the node has announced this start, when its catalog is current
-	askDiskFull     Question = 41 // nothing; whether the node refuses publishes for lack of space
+	askDiskFull     Question = 41 // diskReport; nothing
 	AskClients      Question = 45 // roster.Query; roster.Answer
 	AskUsage        Question = 50 // a quota, or all; what their clients use at the node
 	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made

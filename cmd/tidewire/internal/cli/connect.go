@@ -426,6 +426,21 @@ func (cn *Connection) Trouble() error {
 	return cn.outage()
 }
 
+// WithTrouble adds what Trouble finds to the text of an unknown outcome that names no cause. Its number stays.
+func (cn *Connection) WithTrouble(err error) error {
+	told, ok := errors.AsType[*client.Error](err)
+	if !ok || told.Code != wire.CodeUnknownOutcome || told.Detail != "" {
+		return err
+	}
+	why := cn.Trouble()
+	if why == nil {
+		return err
+	}
+	told = new(*told)
+	told.Message, told.Err = Reason(err)+"\n"+why.Error(), nil
+	return told
+}
+
 // Blamed says what keeps the node from storing anything if err says only that there was no answer, or that the node has no room.
 func (cn *Connection) Blamed(err error) error {
 	noAnswer := errors.Is(err, ErrNoAck) || errors.Is(err, bench.ErrNoAnswer)

@@ -120,6 +120,9 @@ func causeID(err error) (explain.ID, bool) {
 	if err == nil {
 		return 0, false
 	}
+	if told := refusalIn(err); told != nil && told.Code == wire.CodeOverloaded && told.Detail == wire.DetailDiskFull {
+		return explain.DiskAlmostFull, true
+	}
 	if e, ok := errors.AsType[*troubleError](err); ok {
 		if e.check == "disk" {
 			return explain.DiskAlmostFull, true

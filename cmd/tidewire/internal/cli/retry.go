@@ -12,6 +12,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,7 +23,11 @@ const retryPause = 250 * time.Millisecond
 // the last refusal.
 func whileTransient(ctx context.Context, ask func() error) error {
 	err := ask()
-	for told := refusalIn(err); told != nil && told.Transient; told = refusalIn(err) {
+	first := time.Now()
+	mayPass := func(e *client.Error) bool {
+		return e.Transient || e.Detail == wire.DetailDiskFull && time.Since(first) < link.DiskRecheck
+	}
+	for told := refusalIn(err); told != nil && mayPass(told); told = refusalIn(err) {
 		select {
 		case <-time.After(retryPause):
 		case <-ctx.Done():

@@ -402,6 +402,7 @@ func (v *pub) refused(ctx context.Context, err error) error {
 		}
 		return p
 	}
+	err = v.WithTrouble(err)
 	return &problem.Error{ID: explain.NotStored, What: what, Err: v.worded(err), Todo: v.publishAdvice(err)}
 }
 

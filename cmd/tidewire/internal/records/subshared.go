@@ -69,7 +69,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 		return err
 	}
 	if err != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: err}
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: v.Blamed(err)}
 	}
 	if changed != "" { // only at an older node
 		fmt.Fprintln(v.App.Err, "note:", changed)
@@ -80,7 +80,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	}
 	err = v.read(ctx, named, records, write)
 	if left := leave(); err == nil && left != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: left}
+		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: v.WithTrouble(left)}
 	}
 	return err
 }

@@ -1,0 +1,35 @@
+//go:build long
+
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+)
+
+// The node that the commands ask has room, so its own health does not tell the cause.
+func TestCommandsNameFullFollowers(t *testing.T) {
+	t.Parallel()
+	p := &patient{shell: newCLI(t, nil)}
+	p.grow(3)
+	p.do("stream create a", "pub a x", "sub a --as old --from first --count 1")
+	for _, i := range []int{1, 2} {
+		clitest.StopNode(t, p.nodes[i])
+		p.configs[i].MinFree = 1 << 60
+		p.start(i)
+	}
+	const cause = "the disk is almost full on node 2 and node 3"
+	waitFor(t, "a refusal", func() bool { return strings.Contains(p.run("pub", "a", "x", "--timeout", "3s").err, cause) })
+	for _, line := range []string{"pub a x", "sub a --queue new", "consumer pause old", "consumer rm old -y"} {
+		if got := p.run(strings.Fields(line)...).err; !strings.Contains(got, "TW-4010") || !strings.Contains(got, cause) {
+			t.Errorf("%s: %s", line, got)
+		}
+	}
+	clitest.StopNode(t, p.nodes[2])
+	waitFor(t, "an unknown outcome with its cause", func() bool {
+		got := p.run("pub", "a", "x", "--timeout", "2s").err
+		return strings.Contains(got, "may or may not be stored") && strings.Contains(got, "has a full disk")
+	})
+}
