@@ -140,3 +140,32 @@ func TestFactsOfConsumers(t *testing.T) {
 		}
 	}
 }
+
+func TestFailuresOfOneTeam(t *testing.T) {
+	v := nodeViewer(withPrivateStream(t))
+	v.clients, v.user = false, "me"
+	const mine, purged = 1, 2 // ids of streams
+	const hidden, counted, quoted = "", "[]", "[text]"
+	for _, c := range []struct {
+		cause   diagnose.Cause
+		filters []string
+		want    string
+	}{
+		{diagnose.Cause{Kind: diagnose.Refused, User: "me"}, nil, quoted},
+		{diagnose.Cause{Kind: diagnose.Refused, User: "me", Code: "GROUP_AUTHORIZATION_FAILED"}, nil, counted},
+		{diagnose.Cause{Kind: diagnose.Refused, User: "other"}, nil, hidden},
+		{diagnose.Cause{Kind: diagnose.Conflict, Stream: mine}, nil, quoted},
+		{diagnose.Cause{Kind: diagnose.Conflict, Stream: purged}, nil, hidden},
+		{diagnose.Cause{Kind: diagnose.Background, Stream: mine}, nil, quoted},
+		{diagnose.Cause{Kind: diagnose.Background, Stream: purged}, nil, hidden},
+		{diagnose.Cause{Kind: diagnose.Redelivered, Stream: mine}, []string{"private"}, counted},
+	} {
+		got := hidden
+		for _, f := range v.facts(diagnose.NodeFacts{Failures: []diagnose.Failure{{Cause: c.cause, Filters: c.filters, Words: "text"}}}).Failures {
+			got += "[" + f.Words + "]"
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.cause, got, c.want)
+		}
+	}
+}
