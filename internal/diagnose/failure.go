@@ -77,9 +77,10 @@ type Cause struct {
 	Consumer string `json:"consumer,omitempty"`
 	Peer     uint64 `json:"peer,omitempty"`
 
-	// About is what a refusal concerns. Other kinds have at most a Detail. It has only what all occurrences share,
-	// except the subject: with too many in a stream, that is the last one.
+	// About is what a refusal concerns. Other kinds have at most a Detail. It has only what all occurrences share.
 	About wire.About `json:"about,omitzero"`
+	// SomeSubjects says that the refusals concern too many subjects to name, but not the whole stream.
+	SomeSubjects bool `json:"some_subjects,omitempty"`
 }
 
 // Failure is what a node has counted for one cause.

@@ -39,7 +39,7 @@ func (s *Snapshot) refusals(match func(Cause) bool) []*tally {
 		if c.About.Detail != wire.DetailStreamFull { // which is a finding about each stream
 			c.About.Stream = ""
 		}
-		c.About = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}
+		c.About, c.SomeSubjects = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}, false
 		return c
 	})
 }
@@ -57,7 +57,8 @@ func (s *Snapshot) concerns(c Cause, target Target) bool {
 			return wire.Overlap(c.About.Subject, target.Name)
 		}
 		st := s.Named[c.About.Stream]
-		return c.Topic == target.Name || st != nil && overlap(st.Subjects, target.Name)
+		wholeStream := st != nil && !c.SomeSubjects
+		return c.Topic == target.Name || wholeStream && overlap(st.Subjects, target.Name)
 	case KindConsumer:
 		return c.About.Consumer == target.Name
 	}

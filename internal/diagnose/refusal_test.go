@@ -46,3 +46,14 @@ func TestWhatARefusalConcerns(t *testing.T) {
 		}
 	}
 }
+
+func TestUnnamedSubjectsConcernOnlyTheirStream(t *testing.T) {
+	s := diagnosetest.Planted()
+	s.Nodes[0].Failures = []diagnose.Failure{{Counts: []uint64{1, 1, 1}, Total: 3,
+		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: "DENIED", About: wire.About{Stream: "orders"}, SomeSubjects: true}}}
+	for target, want := range map[diagnose.Target]int{{Kind: "stream", Name: "orders"}: 1, {Kind: "subject", Name: "orders.new"}: 0} {
+		if got := s.Why(target).Findings.Serious(); len(got) != want {
+			t.Errorf("%v has the warnings %+v, want %d", target, got, want)
+		}
+	}
+}

@@ -22,7 +22,7 @@ const (
 
 	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
 	mostOfUser = 32  // refusals with a client's name; a user's further ones are counted without it
-	mostApart  = 16  // refusals that are kept apart by their subjects; see aboutLocked
+	mostApart  = 16  // refusals that are kept apart by their subjects; see keyLocked
 	mostText   = 512 // bytes
 	logPause   = time.Minute
 )
@@ -88,32 +88,31 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	if f.Words != "" {
 		e.About.Detail = f.About.Detail
 	}
-	if e.key.About.Stream != "" && e.About.Subject != f.About.Subject { // without one, it would concern all subjects of the stream
-		e.About.Subject = strings.Clone(f.About.Subject)
-	}
 	if log = now.Sub(e.logged) >= logPause; log {
 		e.logged = now
 	}
 	return log
 }
 
-// aboutLocked returns the part of a cause's About by which the book keeps it apart. With more refusals of a user, that is
-// first only the stream instead of the subject, and then no name.
-func (b *Book) aboutLocked(c diagnose.Cause) wire.About {
+// keyLocked returns the part of a cause by which the book keeps it apart. With more refusals of a user, that is first only
+// the stream instead of the subject, and then no name.
+func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 	if c.Kind != diagnose.Refused {
-		return wire.About{}
+		c.About = wire.About{}
+		return c
 	}
 	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{c.User, true}] < most }
 	if c.About.Partition, c.About.HasPartition = 0, false; fits(mostApart) {
-		return c.About
+		return c
 	}
-	if c.About.Stream == "" && c.About.Subject != "" && b.StreamOf != nil {
+	c.SomeSubjects = c.About.Subject != ""
+	if c.About.Stream == "" && c.SomeSubjects && b.StreamOf != nil {
 		c.About.Stream = b.StreamOf(c.About.Subject)
 	}
-	if c.About.Subject = ""; fits(mostOfUser) {
-		return c.About
+	if c.About.Subject = ""; !fits(mostOfUser) {
+		c.About, c.SomeSubjects = wire.About{Detail: c.About.Detail}, false
 	}
-	return wire.About{Detail: c.About.Detail}
+	return c
 }
 
 // entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
@@ -121,7 +120,7 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
 		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[share]int)
 	}
-	c.About = b.aboutLocked(c)
+	c = b.keyLocked(c)
 	e := b.entries[c]
 	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
 		c.Client, c.Topic = "", ""

@@ -143,10 +143,13 @@ func TestRefusalsKeepWhatTheyConcern(t *testing.T) {
 	}
 	totals := make(map[string]uint64)
 	for _, f := range b.Recent() {
-		totals[f.Client+" "+f.About.Stream+" "+f.About.Subject] = f.Total
+		totals[f.Client+" "+f.About.Stream+f.About.Subject] = f.Total
+		if want := f.About.Stream != "" && f.About.Stream != "pay"; f.SomeSubjects != want {
+			t.Errorf("%+v: SomeSubjects is %t", f.About, f.SomeSubjects)
+		}
 	}
-	if len(totals) != mostOfUser+1 || totals["app s0 s0.new"] != 1 || totals["app s99 s99.new"] != 0 ||
-		totals["app pay "] != 1000 || totals["app orders orders.999"] != 1001-mostApart {
+	if len(totals) != mostOfUser+1 || totals["app s0"] != 1 || totals["app s99"] != 0 ||
+		totals["app pay"] != 1000 || totals["app orders"] != 1001-mostApart {
 		t.Errorf("got %v", totals)
 	}
 	if b.Forget(func(*diagnose.Cause) bool { return true }); len(b.entries)+len(b.ofUser) > 0 {
