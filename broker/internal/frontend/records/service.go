@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/clienterror"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -105,18 +106,10 @@ func is(err error, code wire.Code) bool { return err != nil && errors.Is(err, &w
 
 // wireError turns an error of the client into the one that a node gives to its clients.
 func wireError(err error) error {
-	e, ok := errors.AsType[*client.Error](err)
-	switch {
-	case ok:
-		we := &wire.Error{Code: e.Code, RetryAfter: e.RetryAfter, Value: e.Value, Message: e.Message, About: e.About}
-		if e.Retriable {
-			we.Bits = wire.ErrorRetriable
-		}
-		if we.Message == "" && e.Err != nil {
-			we.Message = e.Err.Error()
-		}
+	if we := clienterror.ToWire(err); we != nil {
 		return we
-	case errors.Is(err, client.ErrClosed), errors.Is(err, client.ErrDisconnected):
+	}
+	if errors.Is(err, client.ErrClosed) || errors.Is(err, client.ErrDisconnected) {
 		return inside.ErrStopping
 	}
 	return err

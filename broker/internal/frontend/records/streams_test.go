@@ -36,3 +36,11 @@ func TestDeletionAtTheEndOfAPause(t *testing.T) {
 		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)
 	}
 }
+
+func TestRefusedResendIsAnUnknownOutcome(t *testing.T) {
+	for cause, want := range map[error]wire.Code{nil: wire.CodeOverloaded, client.ErrUnknownOutcome: wire.CodeUnknownOutcome} {
+		if got := publishError(&client.Error{Code: wire.CodeOverloaded, Message: "full", Err: cause}); !is(got, want) {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}

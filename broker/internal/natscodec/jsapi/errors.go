@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/clienterror"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -56,14 +57,8 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 		return own
 	}
 	we, ok := errors.AsType[*wire.Error](err)
-	if e, is := errors.AsType[*client.Error](err); is {
-		we, ok = &wire.Error{Code: e.Code, Message: e.Message, About: e.About}, true
-		if we.Message == "" {
-			we.Message = err.Error()
-		}
-		if e.Retriable {
-			we.Bits = wire.ErrorRetriable
-		}
+	if told := clienterror.ToWire(err); told != nil {
+		we, ok = told, true
 	}
 	switch {
 	case ok:

@@ -1,6 +1,7 @@
 package jsapi
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -27,5 +28,12 @@ func TestOnlyPublishesThatCanSucceedGet503(t *testing.T) {
 		if got := ErrorOf(err, 10077, nil); got.Code != want || got.Number != 10077 {
 			t.Errorf("%v: got status %d and error %d, want %d and 10077", err, got.Code, got.Number, want)
 		}
+	}
+}
+
+func TestRefusedResendIsAnUnknownOutcome(t *testing.T) {
+	got := ErrorOf(&client.Error{Code: wire.CodeDenied, Message: "no", Err: client.ErrUnknownOutcome}, 10077, nil)
+	if got.Code != 503 || !strings.HasSuffix(got.Description, "no (TW-1047)") {
+		t.Errorf("got %+v", *got)
 	}
 }
