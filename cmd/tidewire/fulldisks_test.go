@@ -14,7 +14,7 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 	t.Parallel()
 	p := &patient{shell: newCLI(t, nil)}
 	p.grow(3)
-	p.do("stream create a", "pub a x", "sub a --as old --from first --count 1")
+	p.do("stream create a", "pub a x", "kv create k", "kv put k x 1", "sub a --as old --from first --count 1")
 	for _, i := range []int{1, 2} {
 		clitest.StopNode(t, p.nodes[i])
 		p.configs[i].MinFree = 1 << 60
@@ -23,7 +23,7 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 	const cause = "the disk is almost full on node 2 and node 3"
 	waitFor(t, "a refusal", func() bool { return strings.Contains(p.run("pub", "a", "x", "--timeout", "3s").err, cause) })
 	for _, line := range []string{"pub a x", "sub a --queue new", "consumer pause old", "consumer rm old -y"} {
-		if got := p.run(strings.Fields(line)...).err; !strings.Contains(got, "TW-4010") || !strings.Contains(got, cause) {
+		if got := p.run(strings.Fields(line)...).err; !strings.Contains(got, "TW-4010") || !strings.Contains(got, cause) || strings.Contains(got, "may or may not") {
 			t.Errorf("%s: %s", line, got)
 		}
 	}
@@ -32,4 +32,9 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 		got := p.run("pub", "a", "x", "--timeout", "2s").err
 		return strings.Contains(got, "may or may not be stored") && strings.Contains(got, "has a full disk")
 	})
+	for _, line := range []string{"consumer seek old first -y", "kv rm k x"} {
+		waitFor(t, "an unknown outcome of "+line, func() bool {
+			return strings.Contains(p.run(strings.Fields(line+" --timeout 3s")...).err, "may or may not have been")
+		})
+	}
 }

@@ -40,6 +40,7 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 	}
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
+	ctx, unanswered := watchChanges(ctx)
 	err = whileTransient(ctx, func() error {
 		return cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 			if err := cn.sameCluster(ctx, conn); err != nil {
@@ -50,6 +51,9 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 	})
 	if err == nil {
 		return nil
+	}
+	if unanswered.Load() {
+		what = Unsure(what)
 	}
 	if status.Code(err) == codes.DeadlineExceeded {
 		if why := cn.Trouble(); why != nil {

@@ -188,7 +188,7 @@ func (bearer) RequireTransportSecurity() bool { return true }
 
 // Admin calls f with a connection to the admin API at address.
 func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error) error {
-	conn, err := p.DialAdmin(address)
+	conn, err := p.DialAdmin(address, grpc.WithUnaryInterceptor(noteUnanswered))
 	if err != nil {
 		return err
 	}

@@ -64,10 +64,7 @@ restarts, and the command is safe to repeat. For --yes, the name of a cluster is
 
 // ask calls UpgradeCluster, and notes its answer.
 func (j *upgradeJSON) ask(ctx context.Context, cn *cli.Connection, check bool) error {
-	failed := "the upgrade was not finished"
-	if !check {
-		failed = "the upgrade may or may not be finished; `tidewire cluster status` shows the data format"
-	}
+	const failed = "the upgrade was not finished"
 	return cn.AdminCall(ctx, explain.NodeRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := adminv1.NewUpgradeServiceClient(conn).UpgradeCluster(ctx, &adminv1.UpgradeClusterRequest{ValidateOnly: check})
 		if status.Code(err) == codes.Unimplemented {

@@ -79,6 +79,8 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	}
 	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
 	switch {
+	case errors.Is(err, client.ErrUnknownOutcome):
+		p.What = cli.Unsure(what)
 	case errors.Is(err, client.ErrUnknownKey):
 		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"context"
+	"regexp"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+var noneWas, wasNot = regexp.MustCompile(`^no (\w+) was `), regexp.MustCompile(` (was|were) not `)
+
+// Unsure rewords "x was not changed" or "no x was changed" for a change whose outcome is unknown.
+func Unsure(what string) string {
+	return wasNot.ReplaceAllString(noneWas.ReplaceAllString(what, "the $1 was not "), " may or may not have been ")
+}
+
+// readOnly matches the gRPC methods that change nothing.
+var readOnly = regexp.MustCompile(`/(Get|List|Check|Examine|Explain|CanStop)\w*$`)
+
+type unansweredKey struct{}
+
+// watchChanges returns a context for admin calls, and a flag that is set when a change may have been made despite its
+// error. The flag stays set, because a retry may fail for another reason.
+func watchChanges(ctx context.Context) (context.Context, *atomic.Bool) {
+	unanswered := new(atomic.Bool)
+	return context.WithValue(ctx, unansweredKey{}, unanswered), unanswered
+}
+
+// noteUnanswered is the interceptor that sets the flag of watchChanges.
+func noteUnanswered(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption) error {
+	err := invoke(ctx, method, request, reply, conn, options...)
+	if unanswered, watched := ctx.Value(unansweredKey{}).(*atomic.Bool); watched && leavesOpen(err) && changes(method, request) {
+		unanswered.Store(true)
+	}
+	return err
+}
+
+func changes(method string, request any) bool {
+	if r, ok := request.(interface{ GetValidateOnly() bool }); ok {
+		return !r.GetValidateOnly()
+	}
+	return !readOnly.MatchString(method)
+}
+
+// leavesOpen reports whether a node may have carried out a call with this error.
+func leavesOpen(err error) bool {
+	if told := errorinfo.Decode(err); told.Reason != "" {
+		return told.Code == wire.CodeUnknownOutcome
+	}
+	code := status.Code(err)
+	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable
+}

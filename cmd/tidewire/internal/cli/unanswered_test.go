@@ -1,0 +1,36 @@
+package cli
+
+import (
+	"testing"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestUnsure(t *testing.T) {
+	for what, want := range map[string]string{
+		"consumer g was not moved":      "consumer g may or may not have been moved",
+		"the losses were not dismissed": "the losses may or may not have been dismissed",
+		"no token was revoked":          "the token may or may not have been revoked",
+	} {
+		if got := Unsure(what); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestWhichCallsChange(t *testing.T) {
+	for _, c := range []struct {
+		method  string
+		request any
+		want    bool
+	}{
+		{adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{}, false},
+		{adminv1.ConsumerService_SeekConsumer_FullMethodName, &adminv1.SeekConsumerRequest{ValidateOnly: true}, false},
+		{adminv1.ConsumerService_SeekConsumer_FullMethodName, &adminv1.SeekConsumerRequest{}, true},
+		{adminv1.QuotaService_SetQuota_FullMethodName, &adminv1.SetQuotaRequest{}, true},
+	} {
+		if changes(c.method, c.request) != c.want {
+			t.Errorf("%s with %v: want %t", c.method, c.request, c.want)
+		}
+	}
+}
