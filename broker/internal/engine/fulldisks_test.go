@@ -5,6 +5,7 @@ package engine_test
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
@@ -65,7 +66,7 @@ func TestFailFastOnFullDisks(t *testing.T) {
 // A leader with room refuses what its full followers would not take.
 func TestFailFastOnFullFollowers(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 3)
+	nodes := StartCluster(t, 3, ServeNATS)
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
@@ -91,6 +92,14 @@ func TestFailFastOnFullFollowers(t *testing.T) {
 	_, err = admin.DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: "old"})
 	if e := errorinfo.Decode(err); e.Detail != wire.DetailDiskFull || e.Consumer != "old" {
 		t.Errorf("removing a consumer: %v", err)
+	}
+	var created NatsError
+	nats := ConnectNATS(t, leader, "", nil)
+	nats.Expect("PONG")
+	nats.Ask("$JS.API.CONSUMER.CREATE.a.n",
+		`{"stream_name":"a","config":{"durable_name":"n","ack_policy":"explicit"}}`, &created)
+	if !strings.Contains(created.Error.Description, "the disk is almost full") {
+		t.Errorf("creating a NATS consumer: %+v", created)
 	}
 	if end := ReplicaOn(t, leader, st).Raft.Log().Bounds().End; end != 0 {
 		t.Errorf("the leader has written %d refused records", end)
