@@ -3,9 +3,12 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 )
 
@@ -23,7 +26,7 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 	const cause = "the disk is almost full on node 2 and node 3"
 	waitFor(t, "a refusal", func() bool { return strings.Contains(p.run("pub", "a", "x", "--timeout", "3s").err, cause) })
 	for _, line := range []string{"pub a x", "sub a --queue new", "consumer pause old", "consumer rm old -y"} {
-		if got := p.run(strings.Fields(line)...).err; !strings.Contains(got, "TW-4010") || !strings.Contains(got, cause) || strings.Contains(got, "may or may not") {
+		if got := p.run(strings.Fields(line)...).err; !strings.Contains(got, "TW-4010") || !strings.Contains(got, cause) || strings.Contains(got, cli.Unsure) {
 			t.Errorf("%s: %s", line, got)
 		}
 	}
@@ -32,9 +35,13 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 		got := p.run("pub", "a", "x", "--timeout", "2s").err
 		return strings.Contains(got, "may or may not be stored") && strings.Contains(got, "has a full disk")
 	})
-	for _, line := range []string{"consumer seek old first -y", "kv rm k x"} {
+	file := filepath.Join(t.TempDir(), "new.yaml")
+	if err := os.WriteFile(file, []byte("consumers:\n  new: {filter: a}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range []string{"consumer seek old first -y", "kv rm k x", "apply -f " + file} {
 		waitFor(t, "an unknown outcome of "+line, func() bool {
-			return strings.Contains(p.run(strings.Fields(line+" --timeout 3s")...).err, "may or may not have been")
+			return strings.Contains(p.run(strings.Fields(line+" --timeout 3s")...).err, cli.Unsure)
 		})
 	}
 }

@@ -113,7 +113,7 @@ var wireEntries = []Entry{
 			"After the client sent it, the connection was lost, the leader changed or the time ran out before an answer came. " +
 			"If a stream was being created or deleted, that may be done fully, partly or not at all.",
 		"Before you publish the record again, check with `tidewire sub` whether it is stored. " +
-			"For a stream, check with `tidewire stream ls`. " +
+			"After another change, check its result, for example with `tidewire stream ls`. " +
 			"A client that sends the record again with the same sequence number makes no duplicate."},
 	{Wire(48), "not decided yet",
 		"Whether the node may store the batch depends on other records that are being stored at this moment. Or a consumer is new in a stream, and another stream that may have it does not answer.",

@@ -425,7 +425,7 @@ func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, fo
 	if change.Check || errors.Is(err, auth.ErrDenied) {
 		return nil, err
 	}
-	return nil, fmt.Errorf("%d of %d partitions were changed; repeat the call: %w", len(changed), partitions, err)
+	return nil, fmt.Errorf("%d of %d partitions have confirmed the change; repeat the call: %w", len(changed), partitions, err)
 }
 
 func errGroupInUse(name string) error {

@@ -3,6 +3,7 @@ package apply
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"io"
 	"slices"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // makeStep makes one change. what begins its error.
@@ -42,6 +44,9 @@ func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan
 	case s.Kind == applyplan.KindConsumer:
 		return cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
 			if err := putConsumer(ctx, cl, s); err != nil {
+				if told, ok := errors.AsType[*client.Error](err); !ok || told.Code == wire.CodeUnknownOutcome {
+					what += cli.Unsure
+				}
 				return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: cn.Blamed(err)}
 			}
 			return nil

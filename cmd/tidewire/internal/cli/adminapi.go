@@ -53,7 +53,7 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 		return nil
 	}
 	if unanswered.Load() {
-		what = Unsure(what)
+		what += Unsure
 	}
 	if status.Code(err) == codes.DeadlineExceeded {
 		if why := cn.Trouble(); why != nil {

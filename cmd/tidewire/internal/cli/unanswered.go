@@ -13,12 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-var noneWas, wasNot = regexp.MustCompile(`^no (\w+) was `), regexp.MustCompile(` (was|were) not `)
-
-// Unsure rewords "x was not changed" or "no x was changed" for a change whose outcome is unknown.
-func Unsure(what string) string {
-	return wasNot.ReplaceAllString(noneWas.ReplaceAllString(what, "the $1 was not "), " may or may not have been ")
-}
+// Unsure follows the words for a failed change if its outcome is unknown.
+const Unsure = ", as far as is known: the change got no answer, and may take effect"
 
 // readOnly matches the gRPC methods that change nothing.
 var readOnly = regexp.MustCompile(`/(Get|List|Check|Examine|Explain|CanStop)\w*$`)

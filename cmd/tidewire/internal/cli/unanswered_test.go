@@ -6,18 +6,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-func TestUnsure(t *testing.T) {
-	for what, want := range map[string]string{
-		"consumer g was not moved":      "consumer g may or may not have been moved",
-		"the losses were not dismissed": "the losses may or may not have been dismissed",
-		"no token was revoked":          "the token may or may not have been revoked",
-	} {
-		if got := Unsure(what); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
 func TestWhichCallsChange(t *testing.T) {
 	for _, c := range []struct {
 		method  string

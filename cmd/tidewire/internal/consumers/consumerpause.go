@@ -49,7 +49,7 @@ A Kafka group cannot be paused, because its fetches do not name the group.`,
 				}
 				ask.Duration = durationpb.New(d)
 			}
-			out, failed := pauseJSON{Name: args[0], Paused: true}, "cannot pause consumer "+args[0]
+			out, failed := pauseJSON{Name: args[0], Paused: true}, "consumer "+args[0]+" was not paused"
 			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
 				got, err := adminv1.NewConsumerAdminServiceClient(conn).PauseConsumer(ctx, ask)
 				out.PausedUntil = pauseEnd(got.GetPausedUntil())
@@ -80,7 +80,7 @@ func consumerResumeCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ask := &adminv1.ResumeConsumerRequest{Consumer: args[0], Stream: stream}
-			result, failed := "is not paused", "cannot resume consumer "+args[0]
+			result, failed := "is not paused", "consumer "+args[0]+" was not resumed"
 			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
 				got, err := adminv1.NewConsumerAdminServiceClient(conn).ResumeConsumer(ctx, ask)
 				if got.GetWasPaused() {

@@ -79,8 +79,6 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	}
 	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
 	switch {
-	case errors.Is(err, client.ErrUnknownOutcome):
-		p.What = cli.Unsure(what)
 	case errors.Is(err, client.ErrUnknownKey):
 		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
@@ -249,7 +247,11 @@ values stay in its history for a day.`,
 				if err == nil {
 					err = kv.Delete(ctx, args[1])
 				}
-				return kvProblem(cn, "key "+args[1]+" was not deleted", args, err)
+				failed := "key " + args[1] + " was not deleted"
+				if errors.Is(err, client.ErrUnknownOutcome) {
+					failed += cli.Unsure
+				}
+				return kvProblem(cn, failed, args, err)
 			})
 		},
 	}
