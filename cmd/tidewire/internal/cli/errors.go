@@ -120,7 +120,8 @@ func causeID(err error) (explain.ID, bool) {
 	if err == nil {
 		return 0, false
 	}
-	if told := refusalIn(err); told != nil && told.Code == wire.CodeOverloaded && told.Detail == wire.DetailDiskFull {
+	// Scripts know this number for a change of a consumer, and that of OVERLOADED for the other admin calls.
+	if told := refusalIn(err); told != nil && told.Consumer != "" && told.Detail == wire.DetailDiskFull {
 		return explain.DiskAlmostFull, true
 	}
 	if e, ok := errors.AsType[*troubleError](err); ok {
