@@ -47,7 +47,7 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 		return false, nil
 	}
 	if err == nil && !p.ready() {
-		err = a.consumers.CheckRoom(a.part.Stream(), a.part.Number)
+		err = a.consumers.peers.CheckRoom(a.part.Stream(), a.part.Number)
 	}
 	return p.ready(), err
 }

@@ -370,9 +370,15 @@ func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]b
 	return silent
 }
 
-// CheckRoom implements admin.Consumers.
-func (cs *Consumers) CheckRoom(st *cluster.Stream, partition uint32) error {
-	return cs.peers.CheckRoom(st, partition)
+// CheckRoom returns an error if full disks would keep a partition of the stream from storing a change.
+func (cs *Consumers) CheckRoom(st *cluster.Stream, c *api.ConsumerChange) error {
+	for n := range uint32(len(st.Partitions)) {
+		changed := !c.Check && (c.Partition == nil || *c.Partition == n)
+		if err := cs.peers.CheckRoom(st, n); changed && err != nil {
+			return env.Concerning(err, wire.About{Consumer: c.Name})
+		}
+	}
+	return nil
 }
 
 // ChangeConsumer implements admin.Consumers.

@@ -136,7 +136,7 @@ func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConf
 	if id != 0 {
 		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
 	}
-	if err := a.consumers.CheckRoom(a.part.Stream(), a.part.Number); err != nil {
+	if err := a.consumers.peers.CheckRoom(a.part.Stream(), a.part.Number); err != nil {
 		return 0, err
 	}
 	if err := a.Command(keep); err != nil {

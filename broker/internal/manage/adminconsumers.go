@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
@@ -26,7 +27,7 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerC
 	caller := a.engine.As(*calls.Caller(ctx))
 	for _, id := range change.Streams {
 		if st := a.Catalog.State().Streams[id]; st != nil {
-			if err := caller.MayShareGroup(change.Name, st); err != nil {
+			if err := cmp.Or(caller.MayShareGroup(change.Name, st), a.CheckRoom(st, &change)); err != nil {
 				return nil, err
 			}
 		}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -35,8 +34,6 @@ type Consumers interface {
 	// ChangeConsumer moves or removes a consumer. It returns the states before the change, of the partitions where it was made. err can
 	// also say that some nodes do not answer.
 	ChangeConsumer(ctx context.Context, change api.ConsumerChange) (changed []api.ConsumerState, err error)
-	// CheckRoom returns an error if full disks keep a partition from storing changes.
-	CheckRoom(st *cluster.Stream, partition uint32) error
 	// Redrive publishes dead letters again.
 	Redrive(ctx context.Context, r api.Redrive) (api.Redriven, error)
 }
@@ -403,9 +400,6 @@ func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, fo
 	for _, c := range found {
 		if c.Readers && change.PauseUntil == nil {
 			return nil, errGroupInUse(c.Name)
-		}
-		if err := all.CheckRoom(c.Stream, c.Partition); err != nil && !change.Check {
-			return nil, env.Concerning(err, wire.About{Consumer: c.Name})
 		}
 		if !slices.Contains(change.Streams, c.Stream.ID) {
 			change.Streams = append(change.Streams, c.Stream.ID)
