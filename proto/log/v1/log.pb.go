@@ -1488,8 +1488,12 @@ type Problem struct {
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	// The stream of the records.
 	Stream string `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
-	// Their partition. Missing if the problem concerns the whole stream.
-	Partition     *uint32 `protobuf:"varint,6,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// Not set if the problem concerns the whole stream.
+	//
+	// Types that are valid to be assigned to Place:
+	//
+	//	*Problem_Partition
+	Place         isProblem_Place `protobuf_oneof:"place"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1559,12 +1563,32 @@ func (x *Problem) GetStream() string {
 	return ""
 }
 
+func (x *Problem) GetPlace() isProblem_Place {
+	if x != nil {
+		return x.Place
+	}
+	return nil
+}
+
 func (x *Problem) GetPartition() uint32 {
-	if x != nil && x.Partition != nil {
-		return *x.Partition
+	if x != nil {
+		if x, ok := x.Place.(*Problem_Partition); ok {
+			return x.Partition
+		}
 	}
 	return 0
 }
+
+type isProblem_Place interface {
+	isProblem_Place()
+}
+
+type Problem_Partition struct {
+	// The partition of the records.
+	Partition uint32 `protobuf:"varint,6,opt,name=partition,proto3,oneof"`
+}
+
+func (*Problem_Partition) isProblem_Place() {}
 
 type WatchNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2550,16 +2574,15 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x03(\v2\x17.tidewire.log.v1.RecordR\arecords\x127\n" +
 	"\tcommitted\x18\x02 \x03(\v2\x19.tidewire.log.v1.PositionR\tcommitted\x122\n" +
 	"\aproblem\x18\x03 \x01(\v2\x18.tidewire.log.v1.ProblemR\aproblem\x127\n" +
-	"\tpositions\x18\x04 \x03(\v2\x19.tidewire.log.v1.PositionR\tpositions\"\xac\x01\n" +
+	"\tpositions\x18\x04 \x03(\v2\x19.tidewire.log.v1.PositionR\tpositions\"\xa4\x01\n" +
 	"\aProblem\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x16\n" +
-	"\x06stream\x18\x05 \x01(\tR\x06stream\x12!\n" +
-	"\tpartition\x18\x06 \x01(\rH\x00R\tpartition\x88\x01\x01B\f\n" +
-	"\n" +
-	"_partition\"\x12\n" +
+	"\x06stream\x18\x05 \x01(\tR\x06stream\x12\x1e\n" +
+	"\tpartition\x18\x06 \x01(\rH\x00R\tpartitionB\a\n" +
+	"\x05place\"\x12\n" +
 	"\x10WatchNodeRequest\"\xc7\x01\n" +
 	"\x11WatchNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1a\n" +
@@ -2755,7 +2778,9 @@ func file_log_v1_log_proto_init() {
 		(*Answer_Reject)(nil),
 		(*Answer_Extend)(nil),
 	}
-	file_log_v1_log_proto_msgTypes[16].OneofWrappers = []any{}
+	file_log_v1_log_proto_msgTypes[16].OneofWrappers = []any{
+		(*Problem_Partition)(nil),
+	}
 	file_log_v1_log_proto_msgTypes[25].OneofWrappers = []any{
 		(*PutValueRequest_Create)(nil),
 		(*PutValueRequest_Revision)(nil),

@@ -133,7 +133,10 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		var fields []byte
 		switch p := r.Problem; {
 		case p != nil:
-			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id, Fields: errorinfo.Fields{Stream: p.Stream, Partition: p.Partition}}
+			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id, Fields: errorinfo.Fields{Stream: p.Stream}}
+			if p.Place != nil {
+				gap.Partition = new(p.GetPartition())
+			}
 			if p.Offset > 0 {
 				gap.NextOffset = &p.Offset
 			}

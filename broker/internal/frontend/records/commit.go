@@ -68,7 +68,8 @@ func (c *committer) read(r client.Record) (delivery uint64) {
 // refuse tells the program that a position belongs to an earlier copy of its record. The call reads ahead of the program, which may still get
 // older records after that copy. If the position were stored and the program then failed, it would never get the newer ones again.
 func (c *committer) refuse(p *logv1.Position) {
-	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{Reason: wire.CodeNotHeld.String(), Stream: p.Stream, Partition: &p.Partition,
+	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{Reason: wire.CodeNotHeld.String(),
+		Stream: p.Stream, Place: &logv1.Problem_Partition{Partition: p.Partition},
 		Message: fmt.Sprintf("position %d of %s/%d was not stored, because its record is redelivered: send the position of the new copy", p.Offset, p.Stream, p.Partition)}})
 }
 

@@ -169,7 +169,7 @@ func problemOf(err error) *logv1.Problem {
 	}
 	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String(), Stream: we.Stream}
 	if we.HasPartition && we.Code != wire.CodeUnknownStream {
-		p.Partition = &we.Partition
+		p.Place = &logv1.Problem_Partition{Partition: we.Partition}
 	}
 	switch we.Code {
 	case wire.CodeOffsetRange, wire.CodeDataLoss:
