@@ -82,7 +82,7 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 // If Join is set, the body has version 2 (FeatureRejoin). Then these fields follow instead:
 //
-//	Join u8 | Committed uvarint | Time uvarint
+//	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -102,6 +102,8 @@ type Consume struct {
 	// continues there at the latest.
 	Committed uint64
 	Time      uint64 // as in Stored, or that of a later record which the member has got
+
+	ID, Revision uint64 // of the newest Stored that the member has got; 0: none
 }
 
 // AppendTo appends a CONSUME frame.
@@ -125,6 +127,7 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 		dst = append(dst, byte(c.Keep))
 	case 2:
 		dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed), c.Time)
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, c.ID), c.Revision)
 	}
 	return end(dst, at)
 }
@@ -144,12 +147,13 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	c.Credit = d.uvarint("credit")
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
-	c.Keep, c.Join, c.Committed, c.Time = 0, JoinDeclare, 0, 0
+	c.Keep, c.Join, c.Committed, c.Time, c.ID, c.Revision = 0, JoinDeclare, 0, 0, 0, 0
 	switch version {
 	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
 	case 2:
 		c.Join, c.Committed, c.Time = Join(d.u8("join")), d.uvarint("committed"), d.uvarint("time")
+		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
 	}
 	switch {
 	case d.err != nil:

@@ -201,9 +201,9 @@ var vectors = []vector{
 	}}}},
 	{"consume_again", OpConsume, 6, &consumeJoinBody{consumeBody{Consume{
 		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
-		MaxInFlight: 1, Join: JoinAgain, Committed: 41, Time: 1767225600000,
+		MaxInFlight: 1, Join: JoinAgain, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9,
 	}}}},
-	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000}}},
+	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}}},
 	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
 	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},

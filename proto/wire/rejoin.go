@@ -14,22 +14,28 @@ const (
 
 // Stored is the body of STORED: what a member needs for its later joins. It follows the OK of CONSUME, and each change.
 //
-//	ConsumerConfig | Committed uvarint | Time uvarint
+//	ConsumerConfig | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
 type Stored struct {
 	Config    ConsumerConfig
 	Committed uint64 // all records below this offset are committed or acked
 	Time      uint64 // they were stored by this time, Unix ms. Later ones below Committed show a restore
+
+	// ID differs from that of any other consumer, and Revision rises with each change. Both are 0 if the catalog does not
+	// have the consumer.
+	ID, Revision uint64
 }
 
 // AppendTo appends a STORED frame; corr is the member.
 func (s *Stored) AppendTo(dst []byte, corr uint32) []byte {
 	dst, at := begin(dst, OpStored, 0, corr)
-	return end(binary.AppendUvarint(binary.AppendUvarint(s.Config.append(dst), s.Committed), s.Time), at)
+	dst = binary.AppendUvarint(binary.AppendUvarint(s.Config.append(dst), s.Committed), s.Time)
+	return end(binary.AppendUvarint(binary.AppendUvarint(dst, s.ID), s.Revision), at)
 }
 
 // Decode decodes the body of a STORED.
 func (s *Stored) Decode(body []byte) error {
 	d := decoder{what: "STORED", b: body}
 	s.Config, s.Committed, s.Time = d.consumerConfig(), d.uvarint("committed"), d.uvarint("time")
+	s.ID, s.Revision = d.uvarint("id"), d.uvarint("revision")
 	return d.done()
 }
