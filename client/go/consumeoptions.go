@@ -26,6 +26,7 @@ type consumeConfig struct {
 	given       wire.SettingBits // the settings that options have set
 	start       wire.Start
 	session     time.Duration
+	handover    time.Duration // RebalanceTimeout
 	window      int
 	fixed       bool // Window was given
 	manual      bool
@@ -68,6 +69,13 @@ func RecordTimeout(d time.Duration) ConsumerOption {
 // records. Default 10 s, at least 3 s. If an application ends, or its connection, others get the records at once.
 func SessionTime(d time.Duration) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.session = d })
+}
+
+// RebalanceTimeout sets how long the application may take to finish and commit its records of a partition for which
+// another member waits. After that, the other member gets them too. Default, and with 0: a minute, or the SessionTime
+// if that is longer. Nodes of version 0.2.0 use the SessionTime.
+func RebalanceTimeout(d time.Duration) ConsumerOption {
+	return consumerFunc(func(c *consumeConfig) { c.handover = d })
 }
 
 // ExpireAfter makes the cluster forget the consumer or queue when no application has used it for this time. By default
@@ -154,6 +162,7 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	inRange := func(d time.Duration) bool { return d >= 0 && d.Milliseconds() <= math.MaxUint32 }
 	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
+	check(c.handover == 0 || c.handover >= time.Second && inRange(c.handover), "RebalanceTimeout: %v is below 1s or too long", c.handover)
 	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
 	check(c.join == wire.JoinDeclare || c.given == 0, "AsStored: it changes no setting, so leave the settings out")
 	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)

@@ -22,8 +22,11 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 		}
 		q.Config.Kind, q.Config.Filters = m.ask.Config.Kind, m.ask.Config.Filters
 	}
-	if features&wire.FeatureSettings == 0 {
+	if features&wire.FeatureSettings == 0 || q.Join != wire.JoinDeclare {
 		q.Keep = 0
+	}
+	if features&wire.FeatureRejoin == 0 {
+		q.Rebalance = 0
 	}
 	p.kind.ask(&q)
 	return q

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ const (
 	askAnyway = 12
 	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
 	defaultSession = 10 * time.Second
+	// defaultRebalance is how long a member may keep a partition for which another member waits.
+	defaultRebalance = time.Minute
 	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have
 	// thousands of idle consumers. A frame may exceed it. As long as the application reads, the credit doubles.
 	firstCredit = 4 << 10
@@ -79,6 +82,8 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	if err := cfg.validate(kind); err != nil {
 		return nil, err
 	}
+	ask := wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session,
+		Rebalance: cmp.Or(cfg.handover, max(defaultRebalance, cfg.session))}
 	return &member{
 		c:         c,
 		window:    int64(cfg.window),
@@ -86,7 +91,7 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 		held:      held{link.MemoryOf(ctx)},
 		joinAll:   cfg.joinAll,
 		firstJoin: cfg.join,
-		ask:       wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
+		ask:       ask,
 		stored:    cfg.settings,
 		parts:     make(map[partitionKey]*memberPart),
 		wake:      make(chan struct{}, 1),

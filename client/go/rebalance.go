@@ -40,7 +40,7 @@ func OnAssigned(f RebalanceFunc) ConsumerOption {
 
 // OnRevoked calls f before the member hands partitions over, after their last record. The member still owns them, so f
 // can store results and commit. Records that are uncommitted after f are redelivered. The node waits for at most the
-// SessionTime.
+// RebalanceTimeout.
 //
 // Consumer.Close calls f too, if the iteration has returned. There, CommitAll leaves out the record at which a loop ended.
 func OnRevoked(f RebalanceFunc) ConsumerOption {

@@ -57,6 +57,7 @@ type (
 	consumeBody     struct{ Consume }
 	consumeKeepBody struct{ consumeBody }
 	consumeJoinBody struct{ consumeBody }
+	consumeFullBody struct{ consumeBody }
 	storedBody      struct{ Stored }
 	pausedBody      struct{ Paused }
 	pollBody        struct{ Poll }
@@ -97,6 +98,7 @@ func (b *consumedBody) Decode(p []byte) error                       { return b.C
 func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *consumeKeepBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 1) }
 func (b *consumeJoinBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 2) }
+func (b *consumeFullBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 3) }
 func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pausedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
@@ -284,6 +286,9 @@ func newBody(op Op, version uint8) body {
 		}
 		if version == 2 {
 			return new(consumeJoinBody)
+		}
+		if version == 3 {
+			return new(consumeFullBody)
 		}
 		return new(consumeBody)
 	case OpStored:

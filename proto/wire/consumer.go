@@ -83,6 +83,10 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 // If Join is set, the body has version 2 (FeatureRejoin). Then these fields follow instead:
 //
 //	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
+//
+// If Rebalance is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join, and then:
+//
+//	Keep u8 | Rebalance ms
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -104,12 +108,17 @@ type Consume struct {
 	Time      uint64 // as in Stored, or that of a later record which the member has got
 
 	ID, Revision uint64 // of the newest Stored that the member has got; 0: none
+
+	// Rebalance is how long the member may keep a recalled partition for which another member waits; whole ms; 0: Session.
+	Rebalance time.Duration
 }
 
 // AppendTo appends a CONSUME frame.
 func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)
 	switch {
+	case c.Rebalance != 0:
+		version = 3
 	case c.Join != JoinDeclare:
 		version = 2
 	case c.Keep != 0:
@@ -125,9 +134,12 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	switch dst = appendMs(dst, c.Session); version {
 	case 1:
 		dst = append(dst, byte(c.Keep))
-	case 2:
+	case 2, 3:
 		dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed), c.Time)
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, c.ID), c.Revision)
+	}
+	if version == 3 {
+		dst = appendMs(append(dst, byte(c.Keep)), c.Rebalance)
 	}
 	return end(dst, at)
 }
@@ -135,7 +147,7 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a CONSUME of version 0.
 func (c *Consume) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a CONSUME of the given version, 0 to 2.
+// DecodeVersion decodes the body of a CONSUME of the given version, 0 to 3.
 func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "CONSUME", b: body}
 	c.Stream = d.uvarint("stream")
@@ -151,17 +163,22 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	switch version {
 	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
-	case 2:
+	case 2, 3:
 		c.Join, c.Committed, c.Time = Join(d.u8("join")), d.uvarint("committed"), d.uvarint("time")
 		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
 	}
+	if c.Rebalance = 0; version == 3 {
+		c.Keep, c.Rebalance = SettingBits(d.u8("keep")), d.ms("rebalance")
+	}
 	switch {
 	case d.err != nil:
-	case version == 2 && c.Join != JoinAgain && c.Join != JoinAdded:
+	case version == 3 && c.Rebalance == 0:
+		d.fail("rebalance 0")
+	case version == 2 && c.Join == JoinDeclare, c.Join > JoinAdded:
 		d.fail("join %d is undefined", c.Join)
 	case c.Join != JoinAgain && c.Committed != 0:
 		d.fail("committed %d, but join %d takes none", c.Committed, c.Join)
-	case version == 1 && (c.Keep == 0 || c.Keep&^c.Config.Unset() != 0):
+	case version == 1 && c.Keep == 0, c.Keep&^c.Config.Unset() != 0:
 		d.fail("keep %#x: it must name settings, and only those that are zero", uint8(c.Keep))
 	case c.Consumer == "" || c.Member == "":
 		d.fail("consumer %q, member %q: both need a name", c.Consumer, c.Member)

@@ -206,6 +206,10 @@ var vectors = []vector{
 	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}}},
 	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
 	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
+	{"consume_member", OpConsume, 5, &consumeFullBody{consumeBody{Consume{
+		Stream: 5, Consumer: "billing", Member: "a", Config: ConsumerConfig{Kind: KindPositions, Filters: []string{"jobs"}},
+		Credit: 4096, Rebalance: time.Minute,
+	}}}},
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
 	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},
 	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},
@@ -240,6 +244,8 @@ func (v vector) version() uint8 {
 		return b.version
 	case *creditBody:
 		return b.version
+	case *consumeFullBody:
+		return 3
 	case *consumeJoinBody:
 		return 2
 	case *createLatestBody, *consumeKeepBody:

@@ -66,7 +66,7 @@ const (
 	FeatureLag Features = 524288
 	// FeatureCompacted tells a client which streams are compacted: StreamCompacted.
 	FeatureCompacted Features = 1048576
-	// FeatureRejoin lets a member join without changing its consumer: version 2 of CONSUME, and STORED.
+	// FeatureRejoin lets a member join without changing its consumer: versions 2 and 3 of CONSUME, and STORED.
 	FeatureRejoin Features = 2097152
 	// FeaturePoll lets a worker learn that its queue has sent it all records that are ready: POLL.
 	FeaturePoll Features = 4194304

@@ -25,7 +25,7 @@ type Client interface {
 	Settled(count uint64)
 	// Grant gives the partition to the member, from an offset on.
 	Grant(at uint64)
-	// Recall asks for the partition. The client then calls Member.Returned.
+	// Recall asks for the partition. The client then calls Member.Returned, and Member.CheckRecall until then.
 	Recall()
 	// Warn sends an error after which the member goes on.
 	Warn(err *wire.Error)
@@ -65,6 +65,9 @@ type Member struct {
 	posted   int    // bytes of the frames that are on their way to the client
 	parked   bool   // its client has to read first
 	polled   func() // see Poll; nil: none
+
+	recall      recall // at the last CheckRecall
+	recallSince time.Time
 }
 
 // Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the

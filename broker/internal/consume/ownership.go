@@ -24,7 +24,11 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	if !m.Notices {
 		return false
 	}
-	if g.owner == m && a.notesHolders() && g.consumer.Holder() == m.Name {
+	held := a.notesHolders() && g.consumer.Holder() == m.Name
+	if held && g.paused && g.owner == nil { // it may have a batch to commit; the recall follows at once
+		g.grantLocked(m)
+	}
+	if held && g.owner == m {
 		m.had = uint64(a.part.Raft.HighWatermark())
 		return false
 	}

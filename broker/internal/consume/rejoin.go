@@ -44,13 +44,7 @@ func (g *group) awaitHolderLocked() {
 	if name == "" || time.Since(earlier.since) > rejoinWithin {
 		return
 	}
-	g.reserved = name
-	g.timer = time.AfterFunc(rejoinTime, func() {
-		g.partition.mu.Lock()
-		defer g.partition.mu.Unlock()
-		g.reserved = ""
-		g.balanceLocked()
-	})
+	g.reserveLocked(name, rejoinTime)
 }
 
 // nextOwnerLocked returns the member that should have the partition; nil if it is reserved for one that has not joined.

@@ -90,6 +90,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	}
 	m := &consumption{session: s, corr: corr, part: p, about: aboutConsumer(p, q), credit: int64(q.Credit),
 		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
+	m.rebalance = cmp.Or(q.Rebalance, m.patience)
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
 		Meter: s.reads}
 	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
@@ -296,14 +297,15 @@ func (s *session) checkMembers(now time.Time) {
 			s.finish(corr)
 			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
 				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session", m.patience)})
-		case !m.recalledAt.IsZero() && now.Sub(m.recalledAt) > m.patience:
-			s.finish(corr)
-			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
-				Message: fmt.Sprintf("the partition was not returned within %s", m.patience)})
 		case m.catalog != catalog:
 			m.catalog = catalog
 			m.member.Balance()
 			m.recheck() // a key-value store may capture the subject of its dead letters now
+		}
+		if ok && m.recalled {
+			if err := m.member.CheckRecall(now, m.rebalance); err != nil {
+				m.fail(err)
+			}
 		}
 	}
 }

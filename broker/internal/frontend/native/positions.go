@@ -15,7 +15,8 @@ type positionsReader struct {
 	reserved int64   // bytes that a read under way may return
 	starving bool    // the cursor waits for credit
 
-	recalledAt time.Time
+	recalled  bool
+	rebalance time.Duration // how long another member waits for a recalled partition
 }
 
 // Grant implements Client.
@@ -25,13 +26,16 @@ func (m *consumption) Grant(at uint64) { m.post(func() { m.begin(at) }) }
 func (m *consumption) begin(at uint64) {
 	s := m.session
 	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
-	m.recalledAt, m.starving = time.Time{}, false
+	m.recalled, m.starving = false, false
 	if start := m.part.Start(); at < start {
 		m.lose(consumers.Range{Start: at, End: start})
 		at = start
 	}
 	m.member.Skipped.Store(at)
 	m.member.Sent.Store(at)
+	if m.member.Recalled() {
+		return
+	}
 	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Filters), start: wire.Start{From: wire.FromOffset, Value: at}}
 	c.located, c.next, c.announced = true, at, at
 	c.reader = m.part.Reader(at)
@@ -44,7 +48,7 @@ func (m *consumption) begin(at uint64) {
 func (m *consumption) Recall() {
 	m.post(func() {
 		m.stop()
-		m.recalledAt = time.Now()
+		m.recalled = true
 		m.session.out = wire.Ownership{Change: wire.OwnershipRecalled}.AppendTo(m.session.output(), m.corr)
 	})
 }
@@ -77,7 +81,7 @@ func (s *session) ownership(f wire.Frame) error {
 		return nil
 	}
 	m.stop()
-	m.recalledAt = time.Time{}
+	m.recalled = false
 	m.member.Returned()
 	return nil
 }

@@ -1,0 +1,95 @@
+package consume
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// recall says who waits for a recalled partition.
+type recall struct {
+	grant uint64 // see group.grants
+	by    waiter
+}
+
+type waiter uint8
+
+const (
+	nobody      waiter = iota // the consumer is paused
+	sameMember                // the owner gets the partition back
+	otherMember               // only then can the owner lose it
+)
+
+// Recalled reports whether the member has to return its partition.
+func (m *Member) Recalled() bool {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	return m.group.owner == m && m.group.recalled
+}
+
+// CheckRecall returns an error if another member has waited for the partition for longer than limit. The client calls
+// it regularly between Recall and Returned, and ends the member with the error.
+func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	g := m.group
+	if m.gone || g.owner != m {
+		return nil
+	}
+	switch r := (recall{g.grants, g.waiterLocked()}); {
+	case r != m.recall:
+		m.recall, m.recallSince = r, now
+	case now.Sub(m.recallSince) < limit:
+	case r.by == otherMember:
+		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+			"the partition was not returned within %s: commit sooner, or ask for a longer rebalance timeout", limit)}
+	case r.by == sameMember:
+		m.recallSince = now
+		g.cancelRecallLocked()
+	}
+	return nil
+}
+
+func (g *group) waiterLocked() waiter {
+	switch next := g.nextOwnerLocked(); {
+	case g.paused || next == nil:
+		return nobody
+	case next == g.owner:
+		return sameMember
+	}
+	return otherMember
+}
+
+// cancelRecallLocked has the owner join again and continue where it is, as after a leader change. Its application may
+// wait for more records before it commits, and would then never return the partition.
+func (g *group) cancelRecallLocked() {
+	m, grant := g.owner, g.grants
+	if a := g.partition; a.notesHolders() {
+		a.commands.Grant(g.consumer.ID, m.Name)
+	}
+	g.afterLocked(func() {
+		if g.grants != grant || g.owner != m {
+			return
+		}
+		g.reserveLocked(m.Name, rejoinWithin)
+		g.owner, m.gone = nil, true
+		g.leaveLocked(m, false)
+		m.Client.Evict(&wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+			Message: "the member need not return the partition: consume again"})
+	})
+}
+
+// reserveLocked keeps the partition for the member with this name, for some time.
+func (g *group) reserveLocked(name string, d time.Duration) {
+	if g.timer != nil {
+		g.timer.Stop()
+	}
+	g.reserved = name
+	g.timer = time.AfterFunc(d, func() {
+		g.partition.mu.Lock()
+		defer g.partition.mu.Unlock()
+		g.reserved = ""
+		g.balanceLocked()
+	})
+}
