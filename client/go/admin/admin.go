@@ -1,4 +1,5 @@
-// Package admin creates and changes streams and consumers. It uses the addresses and credentials of a client:
+// Package admin creates and changes streams and consumers, and reads their lag. It uses the addresses and credentials
+// of a client:
 //
 //	a := admin.New(c)
 //	defer a.Close()
@@ -37,6 +38,9 @@ import (
 
 // None removes a limit, as in MaxAge: admin.None.
 const None = -1
+
+// maxReplyBytes leaves room for a page of consumers that each read thousands of streams.
+const maxReplyBytes = 256 << 20
 
 // Admin makes calls to the admin API. It is safe for concurrent use.
 type Admin struct {
@@ -125,6 +129,7 @@ func (a *Admin) connTo(address string) (*grpc.ClientConn, error) {
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithUserAgent(a.access.Name),
 		grpc.WithContextDialer(a.access.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()), // Dial adds TLS
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxReplyBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}))
 	if err == nil {
 		a.conns[address] = conn

@@ -128,17 +128,30 @@ type ConsumerInfo struct {
 	Paused      bool
 	PausedUntil time.Time // zero unless the pause ends by itself
 
-	UnknownPartitions int // have no leader at the moment, so Lag leaves them out
+	UnknownPartitions int      // have no leader at the moment, so Lag leaves them out
+	LagAtMost         bool     // as in client.Lag.AtMost
+	Streams           []string // that it reads
 }
 
 // ConsumerInfo describes a consumer. Error: ErrUnknownConsumer.
 func (a *Admin) ConsumerInfo(ctx context.Context, name string) (ConsumerInfo, error) {
-	var got adminv1.GetConsumerResponse
-	if err := a.call(ctx, adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{Consumer: name}, &got); err != nil {
+	c, err := a.getConsumer(ctx, name)
+	if err != nil {
 		return ConsumerInfo{}, err
 	}
-	c, q := got.Consumer, got.Consumer.GetQueue()
-	info := ConsumerInfo{Members: c.Members, Lag: c.Lag.GetRecords(), Paused: c.PausedUntil != nil, UnknownPartitions: int(c.UnknownPartitions)}
+	return infoOf(c), nil
+}
+
+func (a *Admin) getConsumer(ctx context.Context, name string) (*adminv1.Consumer, error) {
+	var got adminv1.GetConsumerResponse
+	err := a.call(ctx, adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{Consumer: name}, &got)
+	return got.Consumer, err
+}
+
+func infoOf(c *adminv1.Consumer) ConsumerInfo {
+	q := c.GetQueue()
+	info := ConsumerInfo{Members: c.Members, Lag: c.Lag.GetRecords(), Paused: c.PausedUntil != nil,
+		UnknownPartitions: int(c.UnknownPartitions), LagAtMost: c.Lag.GetAtMost(), Streams: c.Streams}
 	info.Consumer = Consumer{Name: c.Name, Filters: c.Filters, ExpireAfter: c.Expire.AsDuration(), Queue: q != nil,
 		AckWait: q.GetAckWait().AsDuration(), MaxDeliveries: int(q.GetMaxDeliveries()), DeadLetter: q.GetDeadLetter()}
 	for _, delay := range q.GetBackoff() {
@@ -147,5 +160,5 @@ func (a *Admin) ConsumerInfo(ctx context.Context, name string) (ConsumerInfo, er
 	if until := c.PausedUntil.AsTime(); info.Paused && until.UnixMilli() < wire.PausedUntilResumed {
 		info.PausedUntil = until
 	}
-	return info, nil
+	return info
 }

@@ -15,6 +15,9 @@ import (
 // ErrUnknownConsumer means that no consumer group or queue has the name.
 var ErrUnknownConsumer = errors.New("UNKNOWN_CONSUMER")
 
+// ErrIncomplete comes with a result that leaves out partitions, because their leaders have not answered.
+var ErrIncomplete = errors.New("INCOMPLETE")
+
 // errChanged means that another caller has changed the stream since it was read.
 var errChanged = errors.New("ETAG_MISMATCH")
 

@@ -33,6 +33,9 @@ type Stream struct {
 
 	// RemoveSubjects allows Subjects to lack some that the stream captures. Without it, that is an error.
 	RemoveSubjects bool
+	// AllowMorePartitions makes Partitions a minimum, so an application still starts after an operator has added some.
+	// Without it, a stream that has more is an error.
+	AllowMorePartitions bool
 }
 
 // CreateOrUpdateStream creates the stream, or changes the settings that are not zero. Several instances of an
@@ -94,6 +97,9 @@ func (s *Stream) applyTo(st *adminv1.Stream) (paths []string, _ error) {
 	values := map[string]int64{"partitions": int64(s.Partitions), "replicas": int64(s.Replicas),
 		"keep_latest": int64(s.KeepLatest), "max_age": int64(s.MaxAge), "max_bytes": s.MaxBytes, "max_records": s.MaxRecords,
 		"id_window": int64(s.IDWindow), "tier_after": int64(s.TierAfter), "tier_bytes": s.TierBytes}
+	if s.AllowMorePartitions {
+		values["partitions"] = max(values["partitions"], int64(st.Partitions))
+	}
 	for _, setting := range streamsettings.All {
 		switch value := values[setting.Key]; {
 		case value < None:

@@ -27,12 +27,15 @@ func TestCreateOrUpdateStream(t *testing.T) {
 	}
 	instances.Wait()
 	put(admin.Stream{Partitions: 3, MaxRecords: admin.None}, nil)
+	put(admin.Stream{Partitions: 2}, client.ErrUnsupported)
+	put(admin.Stream{Partitions: 4, AllowMorePartitions: true}, nil)
+	put(admin.Stream{Partitions: 2, AllowMorePartitions: true, MaxBytes: 1 << 30}, nil)
 	put(admin.Stream{MaxAge: -time.Hour}, client.ErrMalformed)
 	put(admin.Stream{Subjects: []string{"orders.new"}}, client.ErrUnsupported)
 	nodes.KillLeader(t, "orders", 0)
 	put(admin.Stream{Subjects: []string{"orders.new"}, RemoveSubjects: true}, nil)
 	st, err := nodes.Client().Stream(ctx, "orders")
-	if err != nil || len(st.Partitions) != 3 || st.MaxAge != time.Hour || st.MaxRecords != 0 || len(st.Subjects) != 1 {
+	if err != nil || len(st.Partitions) != 4 || st.MaxBytes != 1<<30 || st.MaxAge != time.Hour || st.MaxRecords != 0 || len(st.Subjects) != 1 {
 		t.Errorf("%+v, %v", st, err)
 	}
 	a.Close()
