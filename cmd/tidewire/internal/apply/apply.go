@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -42,7 +41,8 @@ missing key means its default, but a stream keeps its partitions and replicas.
 
 Several -f, and several documents in a file, count as one file that defines each name once.
 Anchors and merge keys (<<) work within a document. Top-level keys that begin with x- are
-ignored, so they can hold anchors.
+ignored, so they can hold anchors. A folder stands for its .yaml and .yml files, ordered by
+name, without hidden files and subfolders. It must have at least one.
 
 The command checks the whole file before it changes anything, and asks before any loss. It
 removes what the file lacks only with --prune, and only for the sections that the file has.
@@ -89,7 +89,7 @@ func Command(a *cli.App) *cobra.Command {
 		Use:     "apply -f FILE",
 		Short:   "Make streams, consumers, ACLs and quotas match a file",
 		Long:    applyLong,
-		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f streams.yaml -f acls.yaml\n  tidewire apply -f cluster.yaml --prune --yes",
+		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f streams.yaml -f acls.yaml\n  tidewire apply -f cluster/ --prune --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if len(f.files) == 0 || slices.Contains(f.files, "") {
@@ -103,7 +103,7 @@ func Command(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
-	c.Flags().FuncP("file", "f", "the YAML `FILE`; - for standard input; repeatable", func(name string) error {
+	c.Flags().FuncP("file", "f", "the YAML `FILE`, or a folder of them; - for standard input; repeatable", func(name string) error {
 		if slices.Contains(f.files, name) {
 			return errors.New("this file is given twice")
 		}
@@ -126,15 +126,14 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 	wrong := func(err error) error {
 		return &problem.Error{ID: explain.WrongFile, What: notApplied, Err: err, Code: problem.ExitConfig}
 	}
-	var sources []applyplan.Source
-	for _, name := range names {
-		s, err := readSource(a.In, name)
-		if err != nil {
-			return nil, wrong(err)
-		}
-		sources = append(sources, s)
+	sources, err := readSources(a.In, names)
+	if err != nil {
+		return nil, wrong(err)
 	}
-	want, err := applyplan.ParseAll(sources...)
+	for _, folder := range sources.subfolders {
+		fmt.Fprintf(a.Err, "note: the YAML files in the subfolder %s are left out: add it with -f\n", prose.Printable(folder))
+	}
+	want, err := applyplan.ParseAll(sources.files...)
 	if err != nil {
 		return nil, wrong(err)
 	}
@@ -152,22 +151,6 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 		a.WarnOfComma(r.Subject, "write a rule for each")
 	}
 	return want, nil
-}
-
-// readSource reads the file called name, or in for -.
-func readSource(in io.Reader, name string) (applyplan.Source, error) {
-	if name == "-" {
-		name = "standard input"
-	} else {
-		file, err := os.Open(name)
-		if err != nil {
-			return applyplan.Source{}, err
-		}
-		defer file.Close()
-		in = file
-	}
-	b, err := io.ReadAll(io.LimitReader(in, applyplan.MaxFileBytes+1))
-	return applyplan.Source{Name: name, Text: b}, err
 }
 
 // apply plans the changes, checks them, asks, and makes them.
