@@ -8,7 +8,8 @@
 //
 // A consumer has a floor: it has finished with all records below that offset. Above the floor, the state has the ranges of records that are
 // done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer with positions only has
-// a floor. What workers hold at the moment is not replicated, so after a change of the leader it is delivered again.
+// a floor. What workers hold at the moment is not replicated: they claim it from the next leader. That one knows whom to expect
+// from the roster, which a queue has as its Mark: a little-endian u64 for the ticket of each worker, and then the byte 0xff.
 //
 // A consumer with positions also has one failure that covers all its unfinished records. Its Reason names the member that last got the partition.
 //

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -17,6 +18,7 @@ type Delivery struct {
 
 	session  *memberSession
 	answered *bool // guarded by member.mu
+	slot     int   // in the jobTable of its partition
 }
 
 // Ack tells the queue that the record is done. Nobody gets it again.
@@ -56,20 +58,31 @@ func (d Delivery) answer(c wire.Consumed) {
 	}
 	*d.answered = c.Outcome != wire.OutcomeExtend
 	c.Offset, c.Count = d.Offset, 1
-	live := d.session.live
-	if live && c.Outcome != wire.OutcomeExtend {
-		p.held = max(0, p.held-1)
+	j := p.jobs.of(&d)
+	if j != nil && *d.answered {
+		p.jobs.remove(d.slot)
+	} else if j != nil {
+		j.since, j.wait, j.extended = time.Now(), cmp.Or(c.Delay, p.q.ackWait), true
+	}
+	a := answerOf(c)
+	if c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject {
+		a.failure = &jobFailure{c, uint32(d.Deliveries)}
 	}
 	switch {
-	case c.Outcome == wire.OutcomeDone && live:
-		if len(d.Key) > 0 {
+	case j == nil && !d.session.live:
+		p.lostLocked(d.session, a)
+		p.sendAgainLocked(a.span)
+	case p.away:
+		p.carryLocked(d.session, a)
+	case c.Outcome == wire.OutcomeExtend:
+		p.sendLocked(c)
+	case a.failure != nil:
+		p.held = max(0, p.held-1)
+		p.failLocked(a)
+	default:
+		if p.held = max(0, p.held-1); len(d.Key) > 0 {
 			p.ackedLocked(d.Offset)
 		}
 		p.doneLocked(d.Offset)
-	case live:
-		p.sendLocked(c)
-	default:
-		p.lostLocked(d.session, answerOf(c))
-		p.sendAgainLocked(span{d.Offset, d.Offset + 1})
 	}
 }

@@ -14,6 +14,13 @@ type answer struct {
 	span
 	outcome wire.Outcome
 	refused bool
+	failure *jobFailure // of a Nak or a Reject
+}
+
+// jobFailure is what it takes to send a Nak or a Reject to another leader.
+type jobFailure struct {
+	wire.Consumed
+	deliveries uint32
 }
 
 func answerOf(c wire.Consumed) answer {
@@ -28,6 +35,13 @@ func (a answer) final() bool { return a.outcome == wire.OutcomeDone || a.outcome
 type lostAcks struct {
 	offsets spans
 	until   int64 // the records were stored by this time. After a restore, later ones can have their offsets
+
+	generation uint64 // of the session
+}
+
+// holdsIn reports whether the acks still count in a session. After a seek back they do not.
+func (l *lostAcks) holdsIn(s *memberSession) bool {
+	return l.generation == s.generation || l.generation == 0 || s.generation == 0
 }
 
 // lostLocked notes an answer whose session has ended. Nobody knows whether it is stored.
@@ -38,9 +52,9 @@ func (p *queuePart) lostLocked(s *memberSession, a answer) {
 	if a.outcome != wire.OutcomeDone {
 		return
 	}
-	i := slices.IndexFunc(p.again, func(l lostAcks) bool { return l.until == s.newest })
+	i := slices.IndexFunc(p.again, func(l lostAcks) bool { return l.until == s.newest && l.generation == s.generation })
 	if i < 0 {
-		p.again = append(p.again[max(0, len(p.again)+1-maxLostSessions):], lostAcks{until: s.newest})
+		p.again = append(p.again[max(0, len(p.again)+1-maxLostSessions):], lostAcks{until: s.newest, generation: s.generation})
 		i = len(p.again) - 1
 	}
 	p.again[i].offsets.addBounded(a.span)
@@ -54,7 +68,9 @@ func (s *spans) addBounded(r span) {
 
 // ackedBeforeLocked reports whether the application has acked all of r in an earlier session. stored is the time of these records.
 func (p *queuePart) ackedBeforeLocked(r span, stored int64) bool {
-	return slices.ContainsFunc(p.again, func(l lostAcks) bool { return stored <= l.until && slices.Contains(l.offsets.within(r), r) })
+	return slices.ContainsFunc(p.again, func(l lostAcks) bool {
+		return stored <= l.until && l.holdsIn(p.session) && slices.Contains(l.offsets.within(r), r)
+	})
 }
 
 // sendAgainLocked repeats the lost acks in r, as far as the current session has shown that they mean the same records.
@@ -65,7 +81,7 @@ func (p *queuePart) sendAgainLocked(r span) {
 		return
 	}
 	for _, l := range p.again {
-		if s.newest <= l.until {
+		if s.newest <= l.until && l.holdsIn(s) {
 			for _, part := range l.offsets.within(span{r.start, min(r.end, s.end)}) {
 				p.sendLocked(wire.Consumed{Offset: part.start, Count: part.end - part.start, Outcome: wire.OutcomeDone})
 			}

@@ -308,6 +308,7 @@ func (m *member) endLocked(err error) {
 		if s := p.session; s != nil {
 			s.unsubscribeLocked(false)
 		}
+		p.dropClaimsLocked()
 	}
 	close(m.done)
 	m.changedLocked()

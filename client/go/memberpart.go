@@ -129,6 +129,7 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 // goneLocked removes a partition whose stream was deleted. If the stream comes back, look finds it.
 func (p *memberPart) goneLocked(err error) {
 	p.gone = true
+	p.dropClaimsLocked()
 	delete(p.m.parts, partitionKey{p.stream.id, p.number})
 	p.m.changedLocked()
 	for key := range p.m.parts {

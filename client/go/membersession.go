@@ -33,6 +33,10 @@ type memberSession struct {
 	polled     uint64 // and of the last one that was answered
 	gauge      link.Gauge
 	parked     []delivered // frames of a paused partition; they come before those in member.queue
+
+	// Of a queue, from CLAIMED.
+	ticketed   bool   // the next leader takes claims for the records of this session
+	generation uint64 // 0: unknown
 }
 
 func (p *memberPart) openOn(cn *conn) error {
@@ -137,6 +141,13 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			return err
 		}
 		s.p.kind.(*queuePart).adoptLocked(settings)
+		return nil
+	case f.Op == wire.OpClaimed && m.ask.Config.Kind == wire.KindQueue:
+		var claimed wire.Claimed
+		if err := claimed.Decode(f.Body); err != nil || !s.live {
+			return err
+		}
+		s.p.kind.(*queuePart).claimedLocked(s, &claimed)
 		return nil
 	case f.Op == wire.OpStored:
 		var stored wire.Stored

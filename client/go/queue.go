@@ -23,6 +23,7 @@ const (
 
 // Queue shares the records of a work queue with all other applications that use the same name: each record goes to one
 // of them, which answers it. A record that is not answered in time, or whose worker is lost, goes to another worker.
+// A worker keeps its records through a leader change.
 //
 // Records with the same key are processed one after the other, in order. If one of them is redelivered, so are the
 // later ones. Other records may overtake each other.
@@ -69,6 +70,8 @@ type queuePart struct {
 	keyed     bool     // the application has got a record with a key
 	asked     int      // with onDemand: records that the node may still send
 	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
+
+	claims
 }
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
@@ -233,7 +236,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 					q.flags = make([]bool, 64)
 				}
 				d.answered, q.flags = &q.flags[0], q.flags[1:]
-				begun = atOnce && p.beginLocked(d)
+				begun = atOnce && p.beginLocked(d, q.records.d.arrived)
 				m.mu.Unlock()
 				return true, begun, nil
 			}
@@ -340,11 +343,12 @@ func (q *Queue) returnLocked(c *deliveredRecords) {
 
 // Flush waits until all answers that the application has given are stored. ErrNotHeld means that some are not: they
 // came too late, or the connection was lost before the node had stored them. The queue delivers these records again.
+// While a partition with such answers has no leader, Flush waits for the next one.
 func (q *Queue) Flush(ctx context.Context) error {
 	q.m.mu.Lock()
 	q.flushLocked()
 	q.m.mu.Unlock()
-	if q.m.awaitParts(ctx, (*memberPart).unsettledLocked) != nil {
+	if q.m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || p.kind.resends() }) != nil {
 		return context.Cause(ctx)
 	}
 	q.m.mu.Lock()
@@ -427,8 +431,16 @@ func (p *queuePart) sendLocked(c wire.Consumed) {
 	p.session.consumedLocked(c)
 }
 
-// beginLocked notes that the application gets a record. If it tells the node, the caller has to write.
-func (p *queuePart) beginLocked(d *Delivery) (told bool) {
+// failLocked is sendLocked for a Nak or a Reject.
+func (p *queuePart) failLocked(a answer) {
+	p.unsettled = append(p.unsettled, a)
+	p.session.consumedLocked(a.failure.Consumed)
+}
+
+// beginLocked notes that the application gets a record whose ack wait has begun at since. If it tells the node, the
+// caller has to write.
+func (p *queuePart) beginLocked(d *Delivery, since time.Time) (told bool) {
+	p.jobs.add(d, since, p.q.ackWait)
 	if p.m.c.stats.received.Add(1); d.Deliveries <= 1 && !p.limited {
 		return false
 	}
@@ -439,6 +451,9 @@ func (p *queuePart) beginLocked(d *Delivery) (told bool) {
 }
 
 func (p *queuePart) ask(q *wire.Consume) {
+	if q.Join == wire.JoinAgain {
+		q.Claims = p.claimLocked()
+	}
 	q.MaxInFlight = uint32(p.q.limit)
 	if p.q.onDemand {
 		p.owed, q.Credit = q.Credit, 0
@@ -446,6 +461,9 @@ func (p *queuePart) ask(q *wire.Consume) {
 }
 
 func (p *queuePart) joined(s *memberSession) {
+	if s.cn.welcome.Features&wire.FeatureRejoin == 0 {
+		p.dropClaimsLocked()
+	}
 	s.tellPausedLocked(p.q.paused)
 	p.answered, p.limited = 0, false
 	if p.q.paused {
@@ -509,14 +527,17 @@ func (p *queuePart) refused(_ *memberSession, number uint64) {
 	}
 }
 
-func (p *queuePart) resends() bool { return false } // a new session does not hold the records
+func (p *queuePart) resends() bool { return len(p.pending) > 0 }
 
 func (p *queuePart) left(s *memberSession, fenced bool) {
+	if p.away, p.newest = p.away || s.ticketed, max(p.newest, s.newest); !p.away {
+		p.dropClaimsLocked()
+	}
 	for _, a := range p.unsettled {
-		p.lostLocked(s, a)
+		p.carryLocked(s, a)
 	}
 	for _, r := range p.done {
-		p.lostLocked(s, ackOf(r))
+		p.carryLocked(s, ackOf(r))
 	}
 	if fenced {
 		p.again = nil // an operator may have moved the queue back

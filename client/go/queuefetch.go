@@ -205,8 +205,9 @@ func (b *jobBatch) finish(ctx context.Context) []Delivery {
 		b.timer = nil
 	}
 	b.dropLostLocked()
+	now := time.Now()
 	for i := range b.jobs {
-		if d := &b.jobs[i]; d.session.p.kind.(*queuePart).beginLocked(d) {
+		if d := &b.jobs[i]; d.session.p.kind.(*queuePart).beginLocked(d, now) {
 			told[d.session.cn] = true
 		}
 	}

@@ -42,10 +42,10 @@ type Progress struct {
 	Mark, Metadata string
 }
 
-// Of copies a consumer. It leaves out which member of a consumer group has the partition.
+// Of copies a consumer. It leaves out which member of a consumer group has the partition, and the roster of a queue.
 func Of(c *consumers.Consumer) *Consumer {
 	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since, Progress: Progress{
-		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Mark, Metadata: c.Metadata}}
+		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}}
 	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
 	}

@@ -58,6 +58,7 @@ type (
 	consumeKeepBody struct{ consumeBody }
 	consumeJoinBody struct{ consumeBody }
 	consumeFullBody struct{ consumeBody }
+	claimedBody     struct{ Claimed }
 	storedBody      struct{ Stored }
 	pausedBody      struct{ Paused }
 	pollBody        struct{ Poll }
@@ -99,6 +100,7 @@ func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.A
 func (b *consumeKeepBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 1) }
 func (b *consumeJoinBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 2) }
 func (b *consumeFullBody) Decode(p []byte) error                    { return b.DecodeVersion(p, 3) }
+func (b *claimedBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pausedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
@@ -291,6 +293,8 @@ func newBody(op Op, version uint8) body {
 			return new(consumeFullBody)
 		}
 		return new(consumeBody)
+	case OpClaimed:
+		return new(claimedBody)
 	case OpStored:
 		return new(storedBody)
 	case OpPaused:

@@ -82,7 +82,7 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 // If Join is set, the body has version 2 (FeatureRejoin). Then these fields follow instead:
 //
-//	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
+//	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint | Claims
 //
 // If Rebalance is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join, and then:
 //
@@ -111,6 +111,8 @@ type Consume struct {
 
 	// Rebalance is how long the member may keep a recalled partition for which another member waits; whole ms; 0: Session.
 	Rebalance time.Duration
+
+	Claims Claims // of a worker, with JoinAgain
 }
 
 // AppendTo appends a CONSUME frame.
@@ -137,6 +139,7 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	case 2, 3:
 		dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, byte(c.Join)), c.Committed), c.Time)
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, c.ID), c.Revision)
+		dst = c.Claims.append(dst)
 	}
 	if version == 3 {
 		dst = appendMs(append(dst, byte(c.Keep)), c.Rebalance)
@@ -160,12 +163,14 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
 	c.Keep, c.Join, c.Committed, c.Time, c.ID, c.Revision = 0, JoinDeclare, 0, 0, 0, 0
+	c.Claims = Claims{}
 	switch version {
 	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
 	case 2, 3:
 		c.Join, c.Committed, c.Time = Join(d.u8("join")), d.uvarint("committed"), d.uvarint("time")
 		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
+		c.Claims = d.claims()
 	}
 	if c.Rebalance = 0; version == 3 {
 		c.Keep, c.Rebalance = SettingBits(d.u8("keep")), d.ms("rebalance")
@@ -178,6 +183,8 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 		d.fail("join %d is undefined", c.Join)
 	case c.Join != JoinAgain && c.Committed != 0:
 		d.fail("committed %d, but join %d takes none", c.Committed, c.Join)
+	case c.Claims.Ticket != 0 && (c.Join != JoinAgain || c.Config.Kind != KindQueue):
+		d.fail("a ticket with join %d and kind %d", c.Join, c.Config.Kind)
 	case version == 1 && c.Keep == 0, c.Keep&^c.Config.Unset() != 0:
 		d.fail("keep %#x: it must name settings, and only those that are zero", uint8(c.Keep))
 	case c.Consumer == "" || c.Member == "":

@@ -202,8 +202,10 @@ var vectors = []vector{
 	{"consume_again", OpConsume, 6, &consumeJoinBody{consumeBody{Consume{
 		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
 		MaxInFlight: 1, Join: JoinAgain, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9,
+		Claims: Claims{Ticket: 99, Time: 1767225600000, Jobs: []Claim{{OffsetRange{41, 2}, 0, 0}, {OffsetRange{44, 1}, 1, time.Second}}},
 	}}}},
 	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}}},
+	{"claimed", OpClaimed, 6, &claimedBody{Claimed{Ticket: 99, Generation: 2, Refused: []OffsetRange{{44, 1}}}}},
 	{"poll", OpPoll, 6, &pollBody{Poll{Number: 3}}},
 	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
 	{"consume_member", OpConsume, 5, &consumeFullBody{consumeBody{Consume{

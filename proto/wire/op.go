@@ -43,6 +43,7 @@ const (
 	OpStored   Op = 61 // to client: the consumer as the partition stores it; needs FeatureRejoin
 	OpPoll     Op = 62 // both: the queue has sent all records that are ready; needs FeaturePoll
 	OpPaused   Op = 63 // to node: the application of a member pauses or resumes; needs FeaturePaused
+	OpClaimed  Op = 65 // to client: which records a worker keeps from an earlier leader; needs FeatureRejoin
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -54,7 +55,7 @@ var opNames = [256]string{
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
 	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL",
-	OpPaused: "PAUSED", OpRaft: "RAFT",
+	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED",
 }
 
 // String returns the name that docs/protocol.md uses.

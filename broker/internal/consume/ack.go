@@ -50,7 +50,7 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 
 // flushLocked has the commands go to Raft. While an entry is under way, the next one gathers.
 func (a *Partition) flushLocked() {
-	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after) > 0 {
+	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after)+len(a.rosters) > 0 {
 		a.flushing = a.consumers.Requests.Go(a.flush)
 	}
 }
@@ -66,6 +66,7 @@ func (a *Partition) flush() {
 	var answers []settlement
 	for {
 		a.mu.Lock()
+		a.addRostersLocked()
 		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
 		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0 // only the leader notes that a job begins or is extended
 		answers, a.committing = answers[:0], false

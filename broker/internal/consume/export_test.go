@@ -27,7 +27,7 @@ func (c *counts) Known() *map[uint64]counted      { return &c.known }
 func (e earlierHolders) Names() map[uint64]string { return e.names }
 func (g *group) Members() []*Member               { return g.members }
 func (g *group) Pumping() bool                    { return g.pumping }
-func (g *group) Unreadable(err error) bool        { return g.unreadable(err) }
+func (g *group) Unreadable(err error) bool        { return g.unreadable(err, nil) }
 
 var HoldersOf = holdersOf
 

@@ -69,7 +69,7 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 		return k, false
 	}
 	return external.Kept{Stored: a.storedOf(c), Left: c.Left(c.Floor, c.End()), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c),
-		Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
+		Note: c.Note, Mark: c.Counters(), Failures: c.Failures()}, true
 }
 
 // Notes returns the Note of each consumer of the door, by the consumer's name. It is empty if the catalog has the settings.

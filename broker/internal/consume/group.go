@@ -39,6 +39,7 @@ type group struct {
 	deadLettering bool // a goroutine publishes dead letters
 
 	rechecked recheck
+	roster    roster
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.
@@ -79,6 +80,7 @@ func filterChanged(consumer string) error {
 
 // endLocked ends all members of the group with err.
 func (g *group) endLocked(err error) {
+	g.partition.noteTakeoverLocked()
 	members := g.members
 	g.members, g.owner = nil, nil
 	for _, m := range members {

@@ -21,6 +21,8 @@ import (
 type Client interface {
 	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls Member.Delivered.
 	Deliver(frames []byte, records uint64)
+	// Claimed answers the claims of a worker, before any Deliver.
+	Claimed(c *wire.Claimed)
 	// Settled says how many of the member's answers are replicated.
 	Settled(count uint64)
 	// Grant gives the partition to the member, from an offset on.
@@ -45,6 +47,7 @@ type Member struct {
 	Corr       uint32 // of its DELIVER frames
 	FrameLimit int
 	Notices    bool // the client has wire.FeatureNotices
+	Claims     bool // the client has wire.FeatureRejoin
 	Meter      *quota.Meter
 
 	// The client raises these while it reads a partition that it owns.
@@ -68,6 +71,9 @@ type Member struct {
 
 	recall      recall // at the last CheckRecall
 	recallSince time.Time
+
+	listing listing
+	claims  claims
 }
 
 // Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the
@@ -107,6 +113,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 		return g.joinPositionsLocked(m), nil
 	}
 	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), g.paused || m.budget <= 0
+	m.claims.Claims = q.Claims
 	g.joinQueueLocked(m)
 	return false, nil
 }
@@ -249,7 +256,7 @@ func validSettings(name string, c *wire.ConsumerConfig) error {
 func (g *group) leaveLocked(m *Member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	if g.queue != nil {
-		g.queue.Leave(&m.worker, lost, nowMs(), &g.partition.commands)
+		g.leaveQueueLocked(m, lost)
 		g.startDeadLettersLocked() // also if this was the last worker
 	}
 	g.noteSkippedLocked()

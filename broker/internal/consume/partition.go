@@ -47,6 +47,9 @@ type Partition struct {
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
+	takeover takeover
+	rosters  []*group // their rosters have changed since the last entry
+
 	committing bool // a member in settling has committed or acked
 
 	inheritance
@@ -95,6 +98,7 @@ func (a *Partition) Lead(leads bool) {
 	a.leads, a.fences, a.expired = leads, nil, nil
 	if leads {
 		a.earlier = holdersOf(&a.state)
+		a.noteTakeoverLocked()
 	} else {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
 	}
@@ -102,7 +106,7 @@ func (a *Partition) Lead(leads bool) {
 	a.resumeLettersLocked()
 }
 
-// resetLocked ends all members with err. What they had not settled comes again.
+// resetLocked ends all members with err.
 func (a *Partition) resetLocked(err error) {
 	for _, g := range a.groups {
 		g.endLocked(err)
@@ -111,6 +115,7 @@ func (a *Partition) resetLocked(err error) {
 		w <- err
 	}
 	a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+	a.rosters = nil
 }
 
 // Command replicates commands, and returns when they are applied. It must not be called on a loop.

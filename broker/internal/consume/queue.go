@@ -32,12 +32,14 @@ func (g *group) joinQueueLocked(m *Member) {
 		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the older one would come again.
 		g.queue, g.pumping = consumers.NewQueue(g.consumer), true
 		g.afterLocked(func() {
+			g.loadRosterLocked()
 			g.pumping = false
 			g.retellLocked()
 			g.pumpLocked()
 		})
 	}
 	g.queue.Join(&m.worker)
+	g.admitLocked(m)
 	g.pumpLocked()
 	g.startDeadLettersLocked()
 }
@@ -76,19 +78,22 @@ type pump struct {
 	delays  bool // some of them have a delay
 	taken   []consumers.Delivery
 	frameBuilder
+
+	claimant *Member // the read is for its claims; nil: it is for deliveries
 }
 
 // found is a record that a queue wants.
 type found struct {
 	offset, key uint64
-	due, delay  int64 // see Queue.Delay; 0: it has no delay
+	stored      uint64 // the time of its run
+	due, delay  int64  // see Queue.Delay; 0: it has no delay
 }
 
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
 	p.part, p.reader, p.skew = a.part, a.part.Reader(0), a.consumers.skew()
-	defer func() { p.reader.Close(); p.part, p.reader = nil, nil }()
+	defer func() { p.reader.Close(); p.part, p.reader, p.claimant = nil, nil, nil }()
 	for range pumpRounds {
 		a.mu.Lock()
 		from, ok := p.nextLocked(g)
@@ -106,12 +111,16 @@ func (p *pump) run(g *group) (more bool) {
 			err = p.look(chunk, from)
 		}
 		if err != nil {
-			if !g.unreadable(err) {
+			if !g.unreadable(err, p.claimant) {
 				return false
 			}
 			continue
 		}
-		p.giveOut(g, from, end, chunk)
+		if p.claimant != nil {
+			p.checkClaims(g, end)
+		} else {
+			p.giveOut(g, from, end, chunk)
+		}
 	}
 	return true
 }
@@ -124,6 +133,14 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	a := g.partition
 	for g.checkFiltersLocked(); !g.ended; {
 		g.again = false
+		if p.claimant, from = g.nextClaimLocked(); p.claimant != nil {
+			p.filters = g.filters
+			return from, true
+		}
+		if g.awaitsWorkersLocked() {
+			g.pumping = false
+			return 0, false
+		}
 		now := nowMs()
 		g.queue.Expire(now, &a.commands)
 		g.startDeadLettersLocked()
@@ -149,7 +166,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		break
 	}
 	for _, m := range g.members {
-		if m.polled != nil {
+		if m.polled != nil && len(m.listing.withheld) == 0 {
 			m.polled()
 			m.polled = nil
 		}
@@ -209,7 +226,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 		if len(rec.Key) > 0 {
 			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
 		}
-		one := found{offset: offset, key: key, delay: rec.Delay()}
+		one := found{offset: offset, key: key, stored: stored, delay: rec.Delay()}
 		if one.delay > 0 {
 			one.due, p.delays = p.part.StoredAt(offset, int64(stored))+one.delay+p.skew, true
 		}
@@ -231,6 +248,7 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 		}
 		// Without the lock: loops wait for it.
 		frame, err := p.build((*replica.Frames.Get().(*[]byte))[:0], m, &header, p.taken, chunk)
+		send := false
 		a.mu.Lock()
 		switch {
 		case m.gone:
@@ -243,9 +261,10 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			m.budget -= int64(len(frame))
 			m.posted += len(frame)
 			m.pauseLocked()
+			send = !g.withholdLocked(m, frame, uint64(len(p.taken)))
 		}
 		a.mu.Unlock()
-		if err == nil {
+		if send {
 			m.Client.Deliver(frame, uint64(len(p.taken)))
 		}
 	}
@@ -277,7 +296,7 @@ func (p *pump) offer(g *group, end uint64) {
 func (p *pump) take(g *group, r consumers.Range) *Member {
 	g.partition.mu.Lock()
 	defer g.partition.mu.Unlock()
-	if g.ended {
+	if g.ended || g.awaitsWorkersLocked() {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
@@ -331,7 +350,7 @@ func (m *Member) pauseLocked() {
 }
 
 // unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
-func (g *group) unreadable(err error) (more bool) {
+func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -341,7 +360,9 @@ func (g *group) unreadable(err error) (more bool) {
 	}
 	switch gap := replica.Unread(err); {
 	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
-		g.passLocked(gap)
+		if g.passLocked(gap); claimant != nil {
+			claimant.claims.pass(gap.End)
+		}
 	case errors.Is(err, storage.ErrClosed):
 		g.endLocked(a.part.NotLeader())
 		g.pumping = false

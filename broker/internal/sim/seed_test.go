@@ -137,6 +137,9 @@ func (r *trial) keepDown(m *machine) (release func()) {
 func (r *trial) inject(name string, m *machine) {
 	r.say("%s %d", name, m.id)
 	r.counts["faults"]++
+	if slices.Contains(plannedFaults, name) {
+		r.counts["planned"]++
+	}
 	faults[name](r, m)
 }
 

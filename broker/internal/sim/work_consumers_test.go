@@ -34,11 +34,21 @@ func (r *trial) groupWork() {
 	r.finally(func() { r.awaitDelivered("group", acked, seen) })
 }
 
+// plannedFaults are the faults that an operator causes on purpose.
+var plannedFaults = []string{"stop", "move", "transfer", "drain", "autopilot", "upgrade"}
+
+// onlyPlannedFaults reports whether all faults so far were planned. The mode why does not count its faults.
+func (r *trial) onlyPlannedFaults() bool {
+	return !r.careful && r.counts["planned"] == r.counts["faults"]
+}
+
 // queueWork forwards each job or dead-letters it. Either way, each job must have exactly one result.
+// As long as all faults were planned, only a Nak or the ack wait lets a job run again.
 func (r *trial) queueWork() {
 	r.create(&adminv1.Stream{Name: "jobs", Partitions: 1})
 	r.create(&adminv1.Stream{Name: "results", Partitions: 1, IdWindow: durationpb.New(time.Hour)})
 	acked, seen := r.produce("jobs", 1), ledger{}
+	taken := map[uint64]bool{} // the offsets of the jobs that must not run again
 	for range 2 {
 		q := must(r.connect().Queue(r.ctx, "workers", "jobs",
 			client.AckWait(5*time.Second), client.MaxDeliveries(1000), client.DeadLetter("results.dead")))
@@ -47,14 +57,21 @@ func (r *trial) queueWork() {
 				if !r.ok(err, "queue") {
 					return
 				}
+				if taken[d.Offset] && r.onlyPlannedFaults() {
+					r.fail("twice", "the job at offset %d runs again after planned changes", d.Offset)
+				}
+				taken[d.Offset] = true
+				slow := time.AfterFunc(2*time.Second, func() { delete(taken, d.Offset) }) // the prefetch may have used the rest
 				switch seen.add(d.Record); {
 				case !r.careful && rand.N(20) == 0:
+					delete(taken, d.Offset)
 					d.Nak(100 * time.Millisecond)
 				case !r.careful && d.Offset%17 == 0:
 					d.Reject("no")
 				default:
 					r.ok(d.Forward(r.ctx, client.Message{Subject: "results", Value: d.Value}), "forward")
 				}
+				slow.Stop()
 			}
 		}()
 	}

@@ -35,7 +35,7 @@ var nativeDoor = &adapter[*native]{
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES",
-			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED RAFT",
+			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED RAFT",
 			"it describes, and returns no record":        "LAG PAUSED POLL",
 		},
 	},

@@ -92,7 +92,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.rebalance = cmp.Or(q.Rebalance, m.patience)
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
-		Meter: s.reads}
+		Claims: s.features&wire.FeatureRejoin != 0, Meter: s.reads}
 	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
@@ -261,6 +261,11 @@ func (s *session) lag(corr uint32, q wire.Lag) error {
 		backlog, err = m.member.Backlog()
 		return err
 	}, func() { s.out = backlog.AppendTo(s.output(), corr) })
+}
+
+// Claimed implements Client.
+func (m *consumption) Claimed(c *wire.Claimed) {
+	m.post(func() { m.session.out = c.AppendTo(m.session.output(), m.corr) })
 }
 
 // Settled implements Client.

@@ -1,0 +1,175 @@
+package consume
+
+import (
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Which worker holds which record is not replicated, because that would cost a write for each delivery. Only the roster
+// is: the tickets of the workers that have got records and have not left. A new leader delivers nothing until these have
+// returned and claimed their records (claims.go), or until returnTime has passed.
+
+const (
+	// returnTime is how long after the first worker the others may return. A client needs up to 4 s to give up a
+	// silent node.
+	returnTime = 5 * time.Second
+	// returnWithin is how long after a takeover workers are expected at all.
+	returnWithin = time.Minute
+)
+
+// takeover is the last time at which workers had to join again without their fault.
+type takeover struct {
+	at   time.Time
+	high uint64 // they hold no record from this offset on
+}
+
+func (a *Partition) noteTakeoverLocked() {
+	if a.takeover = (takeover{time.Now(), math.MaxUint64}); a.open {
+		a.takeover.high = a.part.High()
+	}
+}
+
+// roster is the workers of a queue that may hold records.
+type roster struct {
+	listed   map[uint64]bool // their tickets; nil until the stored ones are read
+	absent   map[uint64]bool // those of them that have not claimed their records
+	high     uint64          // the absent ones hold no record from this offset on
+	claiming []*Member       // wait for the answer to their claims
+	changed  bool            // the group stands in Partition.rosters
+}
+
+// listing is a member's part in the roster.
+type listing struct {
+	ticket   uint64 // 0: it has none
+	stored   bool   // a majority has the ticket
+	withheld []withheldFrames
+}
+
+// withheldFrames wait until the ticket of their member is stored.
+type withheldFrames struct {
+	frames  []byte
+	records uint64
+}
+
+// loadRosterLocked reads the roster, and admits the workers that have joined so far. The state must have all commands.
+func (g *group) loadRosterLocked() {
+	a, r := g.partition, &g.roster
+	r.listed, r.high = make(map[uint64]bool), min(a.takeover.high, a.part.High())
+	for _, ticket := range g.consumer.Roster() {
+		r.listed[ticket] = true
+	}
+	r.absent = maps.Clone(r.listed)
+	for _, m := range g.members {
+		g.admitLocked(m)
+	}
+	if len(r.absent) > 0 {
+		time.AfterFunc(min(returnTime, returnWithin-time.Since(a.takeover.at)), g.giveUpAbsent)
+	}
+}
+
+// giveUpAbsent lets other workers have the records of those that have not returned.
+func (g *group) giveUpAbsent() {
+	g.partition.mu.Lock()
+	defer g.partition.mu.Unlock()
+	if g.ended || g.partition.consumers.Draining.Load() {
+		return
+	}
+	for ticket := range g.roster.absent {
+		g.unlistLocked(ticket)
+	}
+	clear(g.roster.absent)
+	g.pumpLocked()
+}
+
+// awaitsWorkersLocked reports whether the queue must deliver nothing, because it does not know yet what workers hold.
+func (g *group) awaitsWorkersLocked() bool {
+	r := &g.roster
+	return len(r.claiming) > 0 || len(r.absent) > 0 && g.consumer.Floor < r.high
+}
+
+// admitLocked checks the ticket of a worker that has joined. If it is not valid, the worker has lost its records.
+func (g *group) admitLocked(m *Member) {
+	a, r := g.partition, &g.roster
+	if r.listed == nil || !m.Claims {
+		return
+	}
+	if ticket := m.claims.Ticket; r.absent[ticket] {
+		delete(r.absent, ticket)
+		m.listing = listing{ticket: ticket, stored: true}
+		if len(m.claims.Jobs) > 0 {
+			r.claiming = append(r.claiming, m)
+			return
+		}
+	} else if a.consumers.Catalog.State().AllRead(cluster.FormatConsumerNotes) == nil && !ofDoor(a.part.Stream(), g.consumer) {
+		m.listing.ticket = rand.Uint64() | 1
+	}
+	m.claims.refuseRest()
+	g.answerClaimsLocked(m)
+}
+
+// withholdLocked lists a worker when it gets its first records. It returns true if it has taken over the frames: they
+// wait until the next leader would wait for the worker.
+func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
+	l := &m.listing
+	if l.stored || l.ticket == 0 {
+		return false
+	}
+	if l.withheld = append(l.withheld, withheldFrames{frames, records}); len(l.withheld) > 1 {
+		return true
+	}
+	g.roster.listed[l.ticket] = true
+	g.storeRosterLocked()
+	g.afterLocked(func() {
+		for _, w := range l.withheld {
+			m.Client.Deliver(w.frames, w.records)
+		}
+		l.withheld, l.stored = nil, true
+		g.pumpLocked() // for a Poll
+	})
+	return true
+}
+
+// leaveQueueLocked takes a worker out of the queue. A node that stops sends its clients away, so a worker that it
+// loses keeps its records for the next leader.
+func (g *group) leaveQueueLocked(m *Member, lost bool) {
+	a, r := g.partition, &g.roster
+	r.claiming = slices.DeleteFunc(r.claiming, func(other *Member) bool { return other == m })
+	returns := lost && m.listing.stored && a.consumers.Draining.Load()
+	if returns {
+		r.absent[m.listing.ticket], r.high = true, math.MaxUint64
+		a.noteTakeoverLocked()
+	} else {
+		g.unlistLocked(m.listing.ticket)
+	}
+	g.queue.Leave(&m.worker, lost && !returns, nowMs(), &a.commands)
+}
+
+func (g *group) unlistLocked(ticket uint64) {
+	if g.roster.listed[ticket] {
+		delete(g.roster.listed, ticket)
+		g.storeRosterLocked()
+	}
+}
+
+// storeRosterLocked has the next entry store the roster, once for all changes until then.
+func (g *group) storeRosterLocked() {
+	if a := g.partition; !g.roster.changed {
+		g.roster.changed, a.rosters = true, append(a.rosters, g)
+		a.flushLocked()
+	}
+}
+
+// addRostersLocked adds the commands for the rosters that have changed.
+func (a *Partition) addRostersLocked() {
+	for _, g := range a.rosters {
+		if g.roster.changed = false; g.consumer.Counters() == "" && a.consumers.UseFormat(cluster.FormatConsumerNotes) == nil {
+			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
+		}
+	}
+	a.rosters = nil
+}

@@ -1,0 +1,70 @@
+package client
+
+import "time"
+
+// job is a record that the application has got and has not answered.
+type job struct {
+	answered   *bool // of its Delivery; nil: the slot is free
+	offset     uint64
+	since      time.Time     // when it arrived, or was last extended
+	wait       time.Duration // for how long after that the worker holds it
+	deliveries uint32
+	extended   bool // since the last CONSUME
+}
+
+// left returns what is left of the ack wait.
+func (j *job) left() time.Duration { return j.wait - time.Since(j.since) }
+
+// jobTable has the jobs of one partition. It reuses its slots, so a job costs no allocation and no search.
+type jobTable struct {
+	slots []job
+	free  []int
+}
+
+// forgetAfter is how long after its ack wait a job may be forgotten. An application need not answer at all.
+const forgetAfter = time.Minute
+
+// add notes a delivery whose ack wait has begun at since.
+func (t *jobTable) add(d *Delivery, since time.Time, wait time.Duration) {
+	if len(t.free) == 0 {
+		t.makeRoom()
+	}
+	last := len(t.free) - 1
+	d.slot, t.free = t.free[last], t.free[:last]
+	t.slots[d.slot] = job{answered: d.answered, offset: d.Offset, since: since, wait: wait, deliveries: uint32(d.Deliveries)}
+}
+
+// makeRoom leaves more than half of the slots free.
+func (t *jobTable) makeRoom() {
+	t.removeFunc(func(j *job) bool { return j.left() < -forgetAfter })
+	for 2*len(t.free) <= len(t.slots) {
+		t.free, t.slots = append(t.free, len(t.slots)), append(t.slots, job{})
+	}
+}
+
+// of returns the job of a delivery; nil if the table does not have it.
+func (t *jobTable) of(d *Delivery) *job {
+	if d.slot < len(t.slots) && t.slots[d.slot].answered == d.answered {
+		return &t.slots[d.slot]
+	}
+	return nil
+}
+
+func (t *jobTable) remove(slot int) { t.slots[slot].answered, t.free = nil, append(t.free, slot) }
+
+func (t *jobTable) removeFunc(gone func(*job) bool) {
+	for slot, j := range t.all {
+		if gone(j) {
+			t.remove(slot)
+		}
+	}
+}
+
+// all yields the jobs with their slots.
+func (t *jobTable) all(yield func(int, *job) bool) {
+	for slot := range t.slots {
+		if j := &t.slots[slot]; j.answered != nil && !yield(slot, j) {
+			return
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package consumers
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Unoffered returns the first unfinished offset that was not offered.
+func (q *Queue) Unoffered() uint64 { return q.consumer.next(q.next) }
+
+// Claim takes a worker's word that an earlier leader gave it a record. The worker then holds the record, or the record
+// is done if the claim is an ack. The caller must have offered the record. Claim returns false if the queue had no room
+// for it, or if that delivery is over. A claim for a finished record succeeds and changes nothing.
+func (q *Queue) Claim(w *Worker, offset, key uint64, c *wire.Claim, now int64, out *Commands) bool {
+	q.finishBefore(offset, key, out)
+	i, open := q.find(offset)
+	if !open {
+		return offset < q.next || q.consumer.next(offset) != offset
+	}
+	switch r := &q.live[i]; {
+	case r.dead:
+		return false
+	case c.Deliveries == 0: // a worker that holds it may have a Nak of an earlier delivery to send
+		q.finish(i, i+1, out)
+	case c.Deliveries <= r.deliveries:
+		return false
+	default:
+		q.leaveHand(r) // of a worker with an earlier delivery
+		r.worker, r.deliveries, r.begun, r.due = w, c.Deliveries, true, now+c.Wait.Milliseconds()
+		w.held++
+		q.held++
+		q.wakeAt(r.due)
+	}
+	return true
+}
+
+// finishBefore finishes the records for which a claimed one waits. A leader delivers the next record of a key as soon as
+// the one before is done, and may stop before it has replicated that.
+func (q *Queue) finishBefore(offset, key uint64, out *Commands) {
+	if q.keys[key].next(offset) == offset {
+		return
+	}
+	i := slices.IndexFunc(q.live, func(r record) bool { return r.key == key })
+	for q.live[i].offset < offset {
+		next := q.keys[key][0].Start
+		q.finish(i, i+1, out)
+		i, _ = q.find(next)
+	}
+}

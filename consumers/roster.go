@@ -1,0 +1,41 @@
+package consumers
+
+import (
+	"encoding/binary"
+	"strings"
+)
+
+// rosterEnd ends a Mark that is a roster. The Mark of a front end is a row of uvarints or JSON, so it never ends like
+// this, and builds that know no rosters ignore them.
+const rosterEnd = "\xff"
+
+const ticketBytes = 8
+
+// Roster sets the tickets of the workers that may hold records of a queue. It replaces the consumer's Mark.
+func (c *Commands) Roster(id uint64, tickets []uint64) {
+	var mark []byte
+	for _, ticket := range tickets {
+		mark = binary.LittleEndian.AppendUint64(mark, ticket)
+	}
+	if len(mark) > 0 {
+		mark = append(mark, rosterEnd...)
+	}
+	c.Mark(id, string(mark))
+}
+
+// Roster returns the tickets of the workers that may hold records. A seek drops them.
+func (c *Consumer) Roster() (tickets []uint64) {
+	mark, ok := strings.CutSuffix(c.Mark, rosterEnd)
+	for ; ok && len(mark) >= ticketBytes; mark = mark[ticketBytes:] {
+		tickets = append(tickets, binary.LittleEndian.Uint64([]byte(mark[:ticketBytes])))
+	}
+	return tickets
+}
+
+// Counters returns the Mark, unless it is a roster.
+func (c *Consumer) Counters() string {
+	if strings.HasSuffix(c.Mark, rosterEnd) {
+		return ""
+	}
+	return c.Mark
+}
