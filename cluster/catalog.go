@@ -68,6 +68,9 @@ type CatalogConfig struct {
 	AccessChanged func()
 	// Upgraded is called once, on the state machine's goroutine, before State first shows FormatUpgrade.
 	Upgraded func()
+
+	// Published is called after any change of State, on the state machine's goroutine. It must not block.
+	Published func()
 }
 
 // Catalog is this node's replica of the catalog. Its methods are safe for concurrent use.
@@ -117,6 +120,9 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	c.machine.nodesChanged = c.notifyNodesChanged
 	if cfg.AccessChanged != nil {
 		c.machine.accessChanged = cfg.AccessChanged
+	}
+	if cfg.Published != nil {
+		c.machine.published = cfg.Published
 	}
 	if cfg.Upgraded != nil {
 		c.machine.upgraded = cfg.Upgraded

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -54,7 +55,8 @@ const (
 
 	opKafkaGroups op = "store-kafka-groups"
 
-	opUpgrade op = "upgrade"
+	opUpgrade   op = "upgrade"
+	opConsumers op = "change-consumers"
 )
 
 // opFormat is the format that introduced each operation.
@@ -63,7 +65,8 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
-	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade}
+	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
+	opConsumers: FormatUpgrade}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -126,6 +129,9 @@ type command struct {
 	// Since format 18.
 	KafkaGroups *kafkaGroupsChange `json:"kafka_groups,omitempty"`
 
+	// Since format 21.
+	Consumers *definitions.Change `json:"consumers,omitempty"`
+
 	term      storage.Term // of the entry
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -162,12 +168,14 @@ type machine struct {
 	nodesChanged  func()
 	accessChanged func()
 	upgraded      func()
+	published     func()
 	fatal         func(error)
 	broken        error // why a command could not be applied; no later command is applied
 }
 
 func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
-	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, upgraded: func() {}, fatal: fatal}
+	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, upgraded: func() {},
+		published: func() {}, fatal: fatal}
 	if changed == nil {
 		m.changed = func(*Stream, bool) {}
 	}
@@ -199,6 +207,7 @@ func (m *machine) Apply(e storage.Entry) any {
 	if next != m.current {
 		next.Index = e.Index
 		next.noteFormat(cmd.Format)
+		next.beginConsumers()
 		m.current = next
 		if before := m.state.Load(); next.Index > before.Index {
 			m.publish(next)
@@ -223,6 +232,7 @@ func (m *machine) publish(s *State) {
 		m.upgraded()
 	}
 	m.state.Store(s)
+	m.published()
 }
 
 // decode decodes the command in e. It refuses a damaged entry and one that this version does not know.
@@ -267,6 +277,8 @@ func step(s *State, cmd *command) (*State, result) {
 		return s.dataRemoved(cmd.ID, cmd.Node), result{}
 	case opKafkaGroups:
 		return storeKafkaGroups(s, cmd)
+	case opConsumers:
+		return changeConsumers(s, cmd)
 	case opSkip:
 		return skip(s, cmd), result{}
 	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing
@@ -294,6 +306,9 @@ func step(s *State, cmd *command) (*State, result) {
 	}
 	if err != nil {
 		return s, result{stream: st, err: err}
+	}
+	if err := next.fitConsumers(st); err != nil {
+		return s, result{err: err}
 	}
 	next.remember(cmd, st)
 	return next, result{stream: st}
@@ -324,6 +339,9 @@ func skip(s *State, cmd *command) *State {
 	next.NextGroup = max(s.NextGroup, cmd.Group+1)
 	next.NextProducer = max(s.NextProducer, cmd.Producer+1) + skipMargin
 	next.NextStream += skipMargin
+	if s.Consumers != nil {
+		next.Consumers = s.Consumers.Skip()
+	}
 	return &next
 }
 
@@ -349,6 +367,7 @@ func (m *machine) Restore(data []byte) error {
 		}
 		s.Format = max(s.Format, clusterFormat)
 		s.index()
+		s.beginConsumers()
 	}
 	m.current = s
 	if before := m.state.Load(); s.Index >= before.Index {

@@ -77,7 +77,7 @@ const repeatPause = 50 * time.Millisecond
 // repeatable reports whether the command may be applied twice, because the second time changes nothing that matters.
 func (c *command) repeatable() bool {
 	switch c.Op {
-	case opLease, opUpgrade, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
+	case opLease, opUpgrade, opConsumers, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
 		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot: // after opMoveReplicas, the next plan decides
 		return true
 	}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -34,6 +35,9 @@ type State struct {
 
 	// EarlierFormat is what Format would be without the commands of FormatUpgrade and later; see Uses. Since format 21.
 	EarlierFormat int `json:"earlier_format,omitempty"`
+
+	// Consumers defines the consumer groups and queues. It is nil before format 21, when each partition has its own copy.
+	Consumers *definitions.Table `json:"consumers,omitempty"`
 
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name

@@ -20,10 +20,10 @@ func (s *State) Changes(data []byte) bool {
 func (s *State) has(d *decoder) bool {
 	switch op := d.byte(); op {
 	case opConfigure, opNoted:
-		c, _, config := s.byName[d.string()], d.number(), d.config()
+		c, _, config := s.Consumer(d.string()), d.number(), d.config()
 		return c != nil && bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) && (op == opConfigure || d.string() == c.Note)
 	case opCommit:
-		c, offset, metadata := s.byName[d.string()], d.number(), d.string()
+		c, offset, metadata := s.Consumer(d.string()), d.number(), d.string()
 		return c != nil && c.Config.Kind == wire.KindPositions && c.Committed && c.Floor == offset && c.Metadata == metadata &&
 			len(c.done)+len(c.failed) == 0
 	case opMark:

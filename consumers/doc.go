@@ -31,8 +31,10 @@
 //	 11 commit    | Name string | Offset | Metadata string     makes a consumer with positions, or sets its floor; it keeps its ID
 //	 12 pause     | Name string | Until, Unix ms      sets the end of its pause; 0: none
 //	 13 since     | Name string | Since, Unix ms      sets where it starts in partitions that still lack it
+//	 14 bind      | Offset | Until | Fresh bool | Name string | Config | Binding     follows the catalog; 1 and 12 then do nothing
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
+//	Binding  Definition | Revision | Dormant bool
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
 //
 // IDs count up from 1 and are never used again, so a command for a consumer that was removed or has sought does nothing. Commands never
@@ -47,5 +49,7 @@
 // If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
 // If a consumer is Committed or has Metadata, Version is 4, and each consumer goes on with: Committed bool | Metadata string.
 // If a consumer has a pause, Version is 5, and each consumer goes on with: Until.
-// If a consumer has Since, Version is 6, and each consumer ends with: Since.
+// If a consumer has Since, Version is 6, and each consumer goes on with: Since.
+// If a consumer has or had a Binding, Version is 7, each consumer ends with its Binding, and the snapshot with the number of
+// IDs that were given to such consumers.
 package consumers

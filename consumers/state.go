@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"iter"
-	"maps"
 	"math"
 	"slices"
 
@@ -23,6 +22,8 @@ const (
 	pauseVersion = 5
 	// sinceVersion is the version of a snapshot in which a consumer has Since.
 	sinceVersion = 6
+	// bindingVersion is the version of a snapshot in which a consumer has, or had, a Binding.
+	bindingVersion = 7
 
 	opConfigure = 1
 	opDone      = 2
@@ -37,11 +38,13 @@ const (
 	opCommit    = 11
 	opPause     = 12
 	opSince     = 13
+	opBind      = 14
 )
 
 // State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
 type State struct {
 	last   uint64 // the last ID that was given out
+	bound  uint64 // how many IDs were given to consumers with a Binding
 	byID   map[uint64]*Consumer
 	byName map[string]*Consumer
 }
@@ -65,6 +68,8 @@ type Consumer struct {
 	PausedUntil int64 // no member gets records before this time, Unix ms
 	Since       int64 // partitions that lack the consumer start it no later than at this time, Unix ms; 0: unknown
 
+	Binding
+
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
 }
@@ -82,15 +87,28 @@ type Failure struct {
 func (f *Failure) end() uint64 { return f.Offset + f.Count }
 
 // Consumer returns the consumer with this name, or nil.
-func (s *State) Consumer(name string) *Consumer { return s.byName[name] }
+func (s *State) Consumer(name string) *Consumer {
+	if c := s.byName[name]; c != nil && !c.Dormant {
+		return c
+	}
+	return nil
+}
 
 // Consumers returns all consumers, in the order of their names.
 func (s *State) Consumers() []*Consumer {
-	return slices.SortedFunc(maps.Values(s.byName), func(a, b *Consumer) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(s.All(), func(a, b *Consumer) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // All yields all consumers, in any order.
-func (s *State) All() iter.Seq[*Consumer] { return maps.Values(s.byID) }
+func (s *State) All() iter.Seq[*Consumer] {
+	return func(yield func(*Consumer) bool) {
+		for _, c := range s.byID {
+			if !c.Dormant && !yield(c) {
+				return
+			}
+		}
+	}
+}
 
 // Used reports whether there ever was a consumer.
 func (s *State) Used() bool { return s.last%idGap > 0 }
@@ -300,6 +318,9 @@ func (s *State) Apply(data []byte) error {
 		case opNoted:
 			name, offset, config, note := d.string(), d.number(), d.config(), d.string()
 			if d.err == nil {
+				if c := s.Consumer(name); c != nil {
+					c.Binding = Binding{} // the door takes it over
+				}
 				s.configure(name, offset, config)
 				s.byName[name].Note = note
 			}
@@ -310,7 +331,7 @@ func (s *State) Apply(data []byte) error {
 			}
 		case opPause:
 			c, until := s.byName[d.string()], d.number()
-			if d.err == nil && c != nil {
+			if d.err == nil && c != nil && c.Definition == 0 {
 				c.PausedUntil = int64(until)
 			}
 		case opSince:
@@ -318,6 +339,8 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil && c != nil {
 				c.Since = int64(since)
 			}
+		case opBind:
+			s.bind(&d)
 		case opMark:
 			c, mark := s.byID[d.number()], d.string()
 			if d.err == nil && c != nil {
@@ -343,7 +366,7 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil && c != nil {
 				s.drop(c)
 				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
-					PausedUntil: c.PausedUntil, Since: c.Since})
+					PausedUntil: c.PausedUntil, Since: c.Since, Binding: c.Binding})
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
@@ -369,15 +392,22 @@ func (s *State) Apply(data []byte) error {
 }
 
 func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig) {
-	if c := s.byName[name]; c != nil {
-		c.Config, c.Committed = config, c.Committed && slices.Equal(c.Config.Filters, config.Filters)
-		return
+	if c := s.byName[name]; c != nil && c.Dormant {
+		s.drop(c)
 	}
-	s.add(&Consumer{Name: name, Config: config, Floor: offset})
+	if c := s.byName[name]; c == nil {
+		s.add(&Consumer{Name: name, Config: config, Floor: offset})
+	} else if c.Definition == 0 {
+		c.setConfig(config)
+	}
+}
+
+func (c *Consumer) setConfig(config wire.ConsumerConfig) {
+	c.Config, c.Committed = config, c.Committed && slices.Equal(c.Config.Filters, config.Filters)
 }
 
 func (s *State) commit(name string, offset uint64, metadata string) {
-	if s.byName[name] == nil {
+	if s.Consumer(name) == nil {
 		s.configure(name, offset, wire.ConsumerConfig{Kind: wire.KindPositions})
 	}
 	if c := s.byName[name]; c.Config.Kind == wire.KindPositions {
@@ -387,7 +417,9 @@ func (s *State) commit(name string, offset uint64, metadata string) {
 
 // add gives c the next ID.
 func (s *State) add(c *Consumer) {
-	s.last++
+	if s.last++; c.Definition != 0 {
+		s.bound++
+	}
 	c.ID = s.last
 	s.put(c)
 }
@@ -491,154 +523,4 @@ func (c *Consumer) failure(offset uint64) *Failure {
 		return &c.failed[i]
 	}
 	return nil
-}
-
-// Snapshot returns the encoded state, or nothing if there never was a consumer.
-func (s *State) Snapshot() []byte {
-	if s.last == 0 {
-		return nil
-	}
-	v := s.version()
-	b := binary.AppendUvarint([]byte{v}, s.last)
-	b = binary.AppendUvarint(b, uint64(len(s.byID)))
-	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
-		c := s.byID[id]
-		b = binary.AppendUvarint(b, c.ID)
-		b = appendConfig(appendString(b, c.Name), &c.Config)
-		b = binary.AppendUvarint(b, c.Floor)
-		b = binary.AppendUvarint(b, uint64(len(c.done)))
-		at := c.Floor
-		for _, r := range c.done {
-			b = binary.AppendUvarint(b, r.Start-at)
-			b = binary.AppendUvarint(b, r.End-r.Start)
-			at = r.End
-		}
-		b = binary.AppendUvarint(b, uint64(len(c.failed)))
-		at = c.Floor
-		for i := range c.failed {
-			b = appendFailure(b, &c.failed[i], at)
-			at = c.failed[i].end()
-		}
-		if v >= lossVersion {
-			for _, n := range []uint64{c.Lost, c.Untold.Start, c.Untold.End} {
-				b = binary.AppendUvarint(b, n)
-			}
-		}
-		if v >= noteVersion {
-			b = appendString(appendString(b, c.Note), c.Mark)
-			for i := range c.failed {
-				b = binary.AppendUvarint(b, c.failed[i].Number)
-			}
-		}
-		if v >= metadataVersion {
-			if b = append(b, 0); c.Committed {
-				b[len(b)-1] = 1
-			}
-			b = appendString(b, c.Metadata)
-		}
-		if v >= pauseVersion {
-			b = binary.AppendUvarint(b, uint64(c.PausedUntil))
-		}
-		if v >= sinceVersion {
-			b = binary.AppendUvarint(b, uint64(c.Since))
-		}
-	}
-	return b
-}
-
-// version returns the lowest version of a snapshot that can hold the state.
-func (s *State) version() byte {
-	v := byte(version)
-	for _, c := range s.byID {
-		switch {
-		case c.Since != 0:
-			return sinceVersion
-		case c.PausedUntil != 0:
-			v = pauseVersion
-		case c.Committed || c.Metadata != "":
-			v = max(v, metadataVersion)
-		case c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }):
-			v = max(v, noteVersion)
-		case c.Lost > 0:
-			v = max(v, lossVersion)
-		}
-	}
-	return v
-}
-
-// Restore replaces the state by one that Snapshot returned. Error: ErrFormat. The state is then unchanged.
-func (s *State) Restore(data []byte) error {
-	if len(data) == 0 {
-		*s = State{}
-		return nil
-	}
-	d := decoder{b: data}
-	v := d.byte()
-	if v < version || v > sinceVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, sinceVersion)
-	}
-	next := State{last: d.number()}
-	before := uint64(0)
-	for range d.count() {
-		c := d.consumer()
-		if v >= lossVersion {
-			c.Lost, c.Untold = d.number(), Range{d.number(), d.number()}
-		}
-		if v >= noteVersion {
-			c.Note, c.Mark = d.string(), d.string()
-			for i := range c.failed {
-				c.failed[i].Number = d.number()
-			}
-		}
-		if v >= metadataVersion {
-			c.Committed, c.Metadata = d.bool(), d.string()
-		}
-		if v >= pauseVersion {
-			c.PausedUntil = int64(d.number())
-		}
-		if v >= sinceVersion {
-			c.Since = int64(d.number())
-		}
-		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
-			d.fail("consumer %d %q is out of order", c.ID, c.Name)
-		}
-		if d.err != nil {
-			return d.err
-		}
-		before = c.ID
-		next.put(c)
-	}
-	if d.err == nil && (next.last == 0 || len(d.b) > 0) {
-		d.fail("bytes after the last consumer")
-	}
-	if d.err == nil && v != next.version() {
-		d.fail("version %d for a state that a lower one can hold", v)
-	}
-	if d.err == nil {
-		*s = next
-	}
-	return d.err
-}
-
-func (d *decoder) consumer() *Consumer {
-	c := &Consumer{ID: d.number(), Name: d.string(), Config: d.config(), Floor: d.number()}
-	at := c.Floor
-	for range d.count() {
-		start, count := at+d.number(), d.number()
-		if d.err == nil && (count == 0 || start <= at || start+count < start) {
-			d.fail("impossible range of %d records from offset %d", count, start)
-		}
-		c.done = append(c.done, Range{start, start + count})
-		at = start + count
-	}
-	at = c.Floor
-	for range d.count() {
-		f := d.failure(at)
-		if i := c.done.after(f.Offset + 1); d.err == nil && i < len(c.done) && c.done[i].Start < f.end() {
-			d.fail("records from offset %d are done and have failed", f.Offset)
-		}
-		c.failed = append(c.failed, f)
-		at = f.end()
-	}
-	return c
 }

@@ -1,12 +1,64 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
+
+// declaration is what a member knows of its consumer. member.mu guards it.
+type declaration struct {
+	stored       wire.ConsumerConfig // as a leader has last told it; until then, as declared
+	id, revision uint64              // likewise; 0 unless the catalog has the consumer
+	told         bool                // STORED has come
+	overruled    bool                // somebody has changed a setting that this member declared
+
+	declaring []*memberSession // have sent their CONSUME before told
+	declared  time.Time        // when the last of them has
+}
+
+// declarePatience is how long a member waits for the answer to its declaration, before it tries another node too.
+const declarePatience = 3 * time.Second
+
+// awaitTurnLocked returns when a session may send its CONSUME. Only one at a time declares the consumer, and the others
+// join by its ID. A second declaration could arrive after an operator's change, and undo it. It releases mu while it waits.
+func (s *memberSession) awaitTurnLocked() {
+	m := s.p.m
+	for m.err == nil && !m.told && s.cn.welcome.Features&wire.FeatureRejoin != 0 {
+		m.declaring = slices.DeleteFunc(m.declaring, func(other *memberSession) bool { return !other.live })
+		wait := declarePatience - time.Since(m.declared)
+		if slices.ContainsFunc(m.declaring, func(other *memberSession) bool { return other.cn == s.cn }) {
+			wait = declarePatience
+		} else if len(m.declaring) == 0 || wait <= 0 {
+			m.declaring, m.declared = append(m.declaring, s), time.Now()
+			return
+		}
+		changed := m.changed
+		m.mu.Unlock()
+		select {
+		case <-changed:
+		case <-time.After(wait):
+		}
+		m.mu.Lock()
+	}
+}
+
+// storedLocked takes a STORED.
+func (s *memberSession) storedLocked(stored *wire.Stored) {
+	m := s.p.m
+	if stored.Revision >= m.revision { // partitions follow a change at different times
+		m.stored, m.id, m.revision = stored.Config, stored.ID, stored.Revision
+	}
+	s.p.consumerID, s.p.floor, s.p.valid = stored.ID, stored.Committed, stored.Time
+	s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
+	if !m.told {
+		m.told, m.declaring = true, nil
+		m.changedLocked()
+	}
+}
 
 // consumeLocked returns the CONSUME for a node with these features. A member declares its consumer only once, because an
 // operator or a newer application may have changed or removed it since.
@@ -17,6 +69,7 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 		q.Config, q.Keep = m.stored, m.stored.Unset()
 		if features&wire.FeatureRejoin != 0 {
 			q.Join, q.Committed, q.Time = p.join, p.floor, p.valid
+			q.ID, q.Revision = cmp.Or(p.consumerID, m.id), m.revision
 		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
 			q.Config, q.Keep = wire.ConsumerConfig{}, new(wire.ConsumerConfig).Unset()
 		}
@@ -34,11 +87,15 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 
 var errStoredUnknown = errors.New("no other partition has told yet whether the consumer has changed")
 
-// mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. The member
+// mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. If the catalog
+// has the consumer, the member only joins it. Before format 21, the member
 // declares its consumer there only while another partition shows that the declaration still holds. It waits for that up
 // to its session time, and otherwise joins without a change.
 func (p *memberPart) mayJoinLocked() bool {
 	m := p.m
+	if p.join == wire.JoinDeclare && m.id != 0 {
+		p.join = wire.JoinAdded
+	}
 	if p.join != wire.JoinDeclare || !m.joined {
 		return true
 	}

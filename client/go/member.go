@@ -60,8 +60,7 @@ type member struct {
 	done    chan struct{} // closed with err
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
-	stored    wire.ConsumerConfig // as a leader has last told it; until then, as declared
-	overruled bool                // somebody has changed a setting that this member declared
+	declaration
 
 	reconfigured string // how joining has last changed the consumer, in the words of the node
 	undecided    string // why a leader could not tell whether it may make the consumer
@@ -85,18 +84,18 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	ask := wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session,
 		Rebalance: cmp.Or(cfg.handover, max(defaultRebalance, cfg.session))}
 	return &member{
-		c:         c,
-		window:    int64(cfg.window),
-		room:      roomFor(ctx, cfg.fixed),
-		held:      held{link.MemoryOf(ctx)},
-		joinAll:   cfg.joinAll,
-		firstJoin: cfg.join,
-		ask:       ask,
-		stored:    cfg.settings,
-		parts:     make(map[partitionKey]*memberPart),
-		wake:      make(chan struct{}, 1),
-		done:      make(chan struct{}),
-		changed:   make(chan struct{}),
+		c:           c,
+		window:      int64(cfg.window),
+		room:        roomFor(ctx, cfg.fixed),
+		held:        held{link.MemoryOf(ctx)},
+		joinAll:     cfg.joinAll,
+		firstJoin:   cfg.join,
+		ask:         ask,
+		declaration: declaration{stored: cfg.settings},
+		parts:       make(map[partitionKey]*memberPart),
+		wake:        make(chan struct{}, 1),
+		done:        make(chan struct{}),
+		changed:     make(chan struct{}),
 	}, nil
 }
 

@@ -17,14 +17,16 @@ type memberPart struct {
 	kind   partKind
 
 	// Guarded by member.mu.
-	session *memberSession // nil: none at present
-	opening bool
-	since   time.Time // when it last began to open a session
-	waits   time.Time // since when mayJoinLocked has said no
-	gone    bool      // the partition does not exist any more
-	join    wire.Join // of the next CONSUME
-	floor   uint64    // the committed offset, as a leader has last told it
-	valid   uint64    // all records below floor were stored by this time, Unix ms
+	session    *memberSession // nil: none at present
+	opening    bool
+	since      time.Time // when it last began to open a session
+	waits      time.Time // since when mayJoinLocked has said no
+	gone       bool      // the partition does not exist any more
+	join       wire.Join // of the next CONSUME
+	floor      uint64    // the committed offset, as a leader has last told it
+	valid      uint64    // all records below floor were stored by this time, Unix ms
+	consumerID uint64    // to which floor belongs; see wire.Stored
+
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
 	// while it is above floor.
 	unconfirmed uint64
@@ -117,7 +119,7 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		return lookInterval, "", true
 	case e.Code == wire.CodeUndecided && p.m.undecided == "":
 		p.m.undecided = e.Message
-		p.m.c.cfg.logger.Warn("a consumer waits for another stream", "partition", p, "error", err)
+		p.m.c.cfg.logger.Warn("a member waits to join its consumer", "partition", p, "error", err)
 		return e.RetryAfter, "", true
 	case e.Retriable && p.m.c.outwaits(e.Detail), e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true

@@ -49,7 +49,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 	s := &memberSession{p: p, cn: cn, result: make(chan error, 1)}
 	m.mu.Lock()
-	if m.err != nil {
+	if s.awaitTurnLocked(); m.err != nil {
 		m.mu.Unlock()
 		return m.err
 	}
@@ -154,8 +154,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := stored.Decode(f.Body); err != nil || !s.live {
 			return err
 		}
-		m.stored, s.p.floor, s.p.valid = stored.Config, stored.Committed, stored.Time
-		s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
+		s.storedLocked(&stored)
 		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled

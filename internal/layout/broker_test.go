@@ -21,7 +21,7 @@ var parts = []string{
 	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "clienterror", "roster", "quota", "subjectindex", "timeindex", "unusual", "outlook",
 	"streamnotes", "streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
-	"env", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine", "port",
+	"env", "disk", "access", "peer", "replica", "consume", "consume/legacy", "consume/define", "upkeep", "placement", "engine", "port",
 	"frontend/native",
 	"frontend/inside", "frontend/records",
 	"frontend/httpapi", "frontend/logapi", "frontend/admin",

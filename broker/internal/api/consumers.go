@@ -11,6 +11,7 @@ import (
 // ConsumerChange moves, pauses or removes a consumer, or rejects one of its records.
 type ConsumerChange struct {
 	Name       string
+	ID         uint64 `json:",omitempty"` // of a consumer in the catalog, unless the change IsLocal; then Streams may be nil for all
 	Remove     bool
 	Reject     *Reject `json:",omitempty"`
 	PauseUntil *int64  `json:",omitempty"` // Unix ms; 0 resumes the consumer
@@ -22,6 +23,9 @@ type ConsumerChange struct {
 	// by now. Older nodes send none.
 	Authorized []scope.Consumer `json:",omitempty"`
 }
+
+// IsLocal reports whether the change concerns only the progress in one partition.
+func (c *ConsumerChange) IsLocal() bool { return c.Partition != nil || c.Start.From == wire.FromOffset }
 
 // SilentPartition is a partition without a leader that answers.
 type SilentPartition struct {

@@ -34,6 +34,7 @@ type offsetsRequest struct {
 	Alone  bool   `json:",omitempty"` // the client that commits is in no group
 	Fence  string `json:",omitempty"` // see Generation
 	Number uint64 `json:",omitempty"`
+	Stamp  Stamp  `json:",omitzero"`
 	Parts  []offsetRequest
 }
 
@@ -71,6 +72,9 @@ const offsetsAtOnce = 64
 
 // offsetsHere answers peer.AskOffsets.
 func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offsetAnswer, error) {
+	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
+		return nil, err
+	}
 	answers := make([]offsetAnswer, len(r.Parts))
 	var all errgroup.Group
 	all.SetLimit(offsetsAtOnce)
@@ -92,6 +96,9 @@ func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offse
 // answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has taken over, so the
 // leader confirms that.
 func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
+		return a.part.NotLeader()
+	}
 	if r.Action == fetchOffset {
 		if err := a.part.Confirm(ctx); err != nil {
 			return err
@@ -100,10 +107,16 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		defer a.Claim(r.Name)()
 	}
 	a.mu.Lock()
-	err := a.decideOffsetLocked(r, q, answer)
+	c, err := a.state.Consumer(r.Name), a.decideOffsetLocked(r, q, answer)
+	misfit := r.Action == commitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
 	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
+	}
+	if misfit {
+		if answer.Changed, err = a.consumers.InCatalog.FitKafka(ctx, r.Name, a.part.Stream()); err != nil {
+			return err
+		}
 	}
 	var refused error
 	err = a.Command(func(out *consumers.Commands) {
@@ -115,13 +128,15 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 			refused = a.part.NotLeader()
 		case a.overtakenLocked(r):
 		case r.Action == commitOffset:
-			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q)
+			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
 			out.Remove(c.ID)
 		}
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.lookLocked(r.Name)
+	a.followLocked()
 	if err = cmp.Or(err, refused); err == nil && a.fences[r.Name].holder == r.Fence {
 		a.fenceLocked(r.Name, r.Fence, r.Number)
 	}
@@ -136,7 +151,7 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
 	case st.FromBackup():
-		return errRestoring(st)
+		return ErrRestoring(st)
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
 		return errTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
@@ -174,11 +189,11 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 
 // commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
 // settings that change, and a move back by a client that is in no group, which is how operators reset one.
-func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest) (changed string) {
-	if c == nil || !fitsCommit(&c.Config, q.Reads) {
+func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
+	if c == nil || c.Definition == 0 && !fitsCommit(&c.Config, q.Reads) {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		if a.commands.Configure(name, q.Offset, &config); c != nil {
-			changed = differences(&c.Config, &config)
+			changed = Differences(&c.Config, &config)
 		}
 	}
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -23,18 +24,27 @@ type Consumers struct {
 	OnConsumerChange func(stream uint64, name string)                 // an operator has moved or removed a consumer
 	PauseExternal    func(stream, name string, until time.Time) error // of a NATS consumer; the zero time resumes it
 	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
-	owners           owners                                           // of consumers with positions
-	pumps            chan struct{}                                    // holds one item for each queue that reads at present
-	idleSince        atomic.Pointer[time.Time]                        // see watchProgress
-	idle             idleGroups
-	Backlogs         atomic.Pointer[[]telemetry.Backlog]
-	PartitionLags    atomic.Pointer[[]telemetry.PartitionLag]
+	MayRead          func(id *auth.Identity, filters []string) bool   // that it may not is no refusal
+
+	InCatalog CatalogDefiner
+	Legacy    LegacyDefiner
+	Strays    chan struct{} // gets an item when Partition.Strays may return something
+
+	catalogChanged chan struct{}
+	uses           lastUses
+	owners         owners                    // of consumers with positions
+	pumps          chan struct{}             // holds one item for each queue that reads at present
+	idleSince      atomic.Pointer[time.Time] // see watchProgress
+	idle           idleGroups
+	Backlogs       atomic.Pointer[[]telemetry.Backlog]
+	PartitionLags  atomic.Pointer[[]telemetry.PartitionLag]
 }
 
 // New returns the Consumers of a node. It starts nothing.
 func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs := &Consumers{Env: nodeEnv, peers: ps, replicas: rs}
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
+	cs.Strays, cs.catalogChanged = make(chan struct{}, 1), make(chan struct{}, 1)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)

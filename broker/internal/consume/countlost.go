@@ -23,6 +23,7 @@ type tally struct {
 // CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It reads some of them to find
 // out which ones a consumer wants. If that is not enough, it counts too few.
 func (a *Partition) CountLost(from, to storage.Offset) {
+	a.awaitSteps()
 	p := a.part
 	budget := int64(backlogBytes)
 	a.mu.Lock()

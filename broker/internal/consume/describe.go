@@ -25,6 +25,7 @@ type consumersRequest struct {
 	Name   string              `json:"name,omitempty"` // empty: all
 	Change *api.ConsumerChange `json:"change,omitempty"`
 
+	Stamp Stamp `json:"stamp,omitzero"`
 	// Routine asks for less exact counts, as every node asks all the time.
 	Routine bool `json:"routine,omitempty"`
 
@@ -54,8 +55,9 @@ type State struct {
 	Committed bool `json:",omitempty"` // see consumers.Consumer
 	Unwatched bool `json:",omitempty"` // see idle.go
 	Kafka     bool `json:",omitempty"` // only Kafka clients use it
+	Defined   bool `json:",omitempty"` // by the catalog
 
-	// These are only in the answer to Settings; see start.go.
+	// These are only in the answer to Settings; see package legacy.
 	Since     int64 `json:",omitempty"` // for the other partitions of the stream
 	MadeSince int64 `json:",omitempty"` // for the streams in MadeFor
 
@@ -101,7 +103,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		cs.forgetDeadLetters(r.Redriven)
 	}
 	if r.Settings {
-		return cs.settingsHere(r.Name), nil
+		return cs.Legacy.Settings(r.Name), nil
 	}
 	if r.Groups {
 		return cs.groupsHere(r.Name), nil
@@ -143,28 +145,47 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		}
 		all = append(append(all, states...), idle...)
 	}
-	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.PauseUntil == nil && c.Partition == nil { // an operator has dealt with them
-		cs.Failures.Forget(func(f *diagnose.Cause) bool {
-			return (f.Consumer == c.Name && f.Kind != diagnose.Rewound || f.Kind == diagnose.Matched) && slices.Contains(c.Streams, f.Stream)
-		})
-		cs.forgetStarts(c.Name, c.Remove)
+	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.PauseUntil == nil && c.Partition == nil {
+		cs.NoteMoved(c.Name, c.Streams, c.Remove)
 	}
 	return all, nil
 }
 
+// NoteMoved is called at all nodes when an operator has moved or removed a consumer, and so has dealt with its failures.
+func (cs *Consumers) NoteMoved(name string, streams []uint64, removed bool) {
+	cs.Failures.Forget(func(f *diagnose.Cause) bool {
+		own := f.Consumer == name && f.Kind != diagnose.Rewound
+		return (own || f.Kind == diagnose.Matched) && slices.Contains(streams, f.Stream)
+	})
+	for _, p := range cs.replicas.Partitions.All() {
+		Of(p).Legacy.Moved(name, removed)
+	}
+}
+
 // consumersAndLeads is consumersHere, and says for which partitions it answers.
-func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([]State, error) {
+func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) ([]State, error) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
+	defer cancel()
+	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
+		return nil, err
+	}
 	if r.First != 0 || r.Change != nil {
 		return cs.consumersHere(r)
 	}
-	leading := make([]*replica.Partition, 0)
-	for _, p := range cs.replicas.Partitions.All() {
-		// A new partition that is copying its consumers would miss a change, so it counts as silent.
-		if p.Raft.IsLeader() && (r.Name == "" || r.Routine || r.Groups || !Of(p).inherits()) {
+	var leading []*replica.Partition
+	behind := make(map[replica.Key]bool) // these count as silent
+	for a := range cs.Led {
+		switch p := a.part; {
+		case r.Routine:
+			leading = append(leading, p)
+		case a.AwaitCatalog(ctx, r.Name) != nil:
+			behind[replica.Key{Stream: p.Stream().ID, Number: p.Number}] = true
+		case r.Name == "" || !a.Inherits() || a.InCatalog(r.Name): // otherwise it would miss a change
 			leading = append(leading, p)
 		}
 	}
 	states, err := cs.consumersHere(r)
+	states = slices.DeleteFunc(states, func(s State) bool { return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}] })
 	leads := make([]uint64, 0, len(leading))
 	for _, p := range leading {
 		if p.Raft.IsLeader() { // otherwise states may lack its consumers
@@ -204,12 +225,12 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)
 		}
-		s.Kafka = a.ofKafkaLocked(c)
+		s.Kafka, s.Defined = a.ofKafkaLocked(c), c.Definition != 0
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
 		}
-		s.Rejoining = c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
+		s.Rejoining = a.rejoiningLocked(c)
 		if records := p.Span(min(start, uint64(bounds.Start)), uint64(bounds.End)); records > 0 {
 			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
@@ -277,6 +298,9 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 	all []State, readers []Reader, answered map[uint64]bool, err error) {
 	answered = make(map[uint64]bool)
 	catalog := cs.Catalog.State()
+	if !request.Routine {
+		request.Stamp = StampOf(catalog)
+	}
 	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
 		if r.Err != nil {
 			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
@@ -304,6 +328,12 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 		}
 	}
 	return all, readers, answered, err
+}
+
+// AskSettings asks all nodes for the settings of a consumer; see everywhere.
+func (cs *Consumers) AskSettings(ctx context.Context, name string, enough func(answered map[uint64]bool) bool) []State {
+	found, _, _, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Settings: true}, enough)
+	return found
 }
 
 // Consumers implements admin.Consumers. If all nodes answer and none leads a partition, that partition is usually new or
@@ -406,4 +436,17 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChan
 		changed[i] = states[i].ConsumerState
 	}
 	return changed, err
+}
+
+// Preview returns what a seek would do in the partitions that some servers lead, as far as they answer.
+func (cs *Consumers) Preview(ctx context.Context, servers []raft.ServerID, change api.ConsumerChange) (all []api.ConsumerState) {
+	change.Check = true
+	for r := range peer.AskAll[[]State](ctx, cs.peers, servers, peer.AskConsumers, consumersRequest{Name: change.Name, Change: &change}) {
+		for _, s := range r.Reply {
+			if s.Stream = cs.Catalog.State().Streams[s.StreamID]; s.Stream != nil {
+				all = append(all, s.ConsumerState)
+			}
+		}
+	}
+	return all
 }

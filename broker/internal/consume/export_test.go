@@ -31,8 +31,7 @@ func (g *group) Unreadable(err error) bool        { return g.unreadable(err, nil
 
 var HoldersOf = holdersOf
 
-func (a *Partition) Inherits() bool { return a.inherits() }
-func (m *Member) Parked() bool      { return m.parked }
+func (m *Member) Parked() bool { return m.parked }
 
 const MostPosted = mostPosted
 const PartHeader = partHeader
@@ -41,9 +40,3 @@ var PlaceOfLetter = placeOfLetter
 
 const RedriveSuffix = redriveSuffix
 const SecondPart = secondPart
-
-func (a *Partition) ForgetReach() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	clear(a.madeFor)
-}

@@ -131,7 +131,7 @@ func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConf
 	if err := a.consumers.UseFormat(cluster.FormatConsumerNotes); err != nil {
 		return 0, err
 	}
-	defer a.reconfigured(name)
+	defer a.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
 		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
@@ -140,6 +140,9 @@ func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConf
 		return 0, err
 	}
 	if err := a.Command(keep); err != nil {
+		return 0, err
+	}
+	if err := a.consumers.InCatalog.Leave(a.consumers.Ctx, name, a.part.Stream()); err != nil {
 		return 0, err
 	}
 	return a.idOf(name)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -13,7 +14,7 @@ import (
 type group struct {
 	partition *Partition
 	consumer  *consumers.Consumer
-	filters   []string // all members have joined with them
+	filters   []string // all members may read them
 	members   []*Member
 	told      *Member // has last been told of lost records; nil: nobody
 	ended     bool
@@ -67,10 +68,21 @@ func (g *group) afterLocked(do func()) {
 	a.flushLocked()
 }
 
-// checkFiltersLocked ends the group if the consumer has got other filters than its members have the right to. They join again, or are refused.
+// checkFiltersLocked follows a change of the consumer's filters. The members stay if filters were only added, and all may
+// read them. Otherwise they join again, or are refused.
 func (g *group) checkFiltersLocked() {
-	if !g.ended && !slices.Equal(g.filters, g.consumer.Config.Filters) {
+	filters := g.consumer.Config.Filters
+	if g.ended || slices.Equal(g.filters, filters) {
+		return
+	}
+	denied := func(m *Member) bool { return !m.MayRead(filters) }
+	if g.consumer.Definition == 0 || !definitions.Subset(g.filters, filters) || slices.ContainsFunc(g.members, denied) {
 		g.endLocked(filterChanged(g.consumer.Name))
+		return
+	}
+	if g.filters = filters; g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
+		g.recalled = true
+		g.owner.Client.Recall()
 	}
 }
 
@@ -100,6 +112,7 @@ func (g *group) closeUnusedLocked() {
 // closeLocked forgets the group, which has no members left.
 func (g *group) closeLocked() {
 	g.ended = true
+	g.partition.consumers.uses.note(g.consumer, time.Now())
 	g.setCaughtUp(false)
 	if g.timer != nil {
 		g.timer.Stop()

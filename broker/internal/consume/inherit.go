@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,6 +16,7 @@ import (
 // Each partition has its own state of a consumer. Usually a member makes it when it joins. But perhaps no member of the consumer runs when the
 // stream gets the partition. The next one may ask to begin with new records only, and would miss what was published there meanwhile. So the
 // first leader of the partition makes all consumers that partition 0 has, and they begin with the first record.
+// Since format 21, only Kafka groups need this.
 type inheritance struct {
 	open       bool // the partition's log can be written
 	inheriting bool // the partition may lack consumers of the stream, so no member makes one
@@ -26,19 +28,21 @@ func (a *Partition) Opened() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open = true
+	a.followLocked()
 	a.inheritLocked()
 	a.resumeLettersLocked()
 }
 
 // inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
 func (a *Partition) inheritLocked() {
-	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.Used()
+	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.UsedLocally()
 	if a.inheriting && a.open && !a.asking {
 		a.asking = a.consumers.Requests.Go(a.inherit)
 	}
 }
 
-func (a *Partition) inherits() bool {
+// Inherits reports whether the partition may lack consumers that partition 0 has.
+func (a *Partition) Inherits() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.inheriting
@@ -75,15 +79,21 @@ func (a *Partition) inheritNow() error {
 	var found []State
 	st := a.part.Stream()
 	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
+	if a.consumers.Catalog.State().Consumers != nil {
+		found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Defined || a.Has(s.Name) })
+	}
 	if err != nil || len(found) == 0 {
 		return err
+	}
+	for i := range found {
+		defer a.Changed(found[i].Name)
 	}
 	return a.Command(func(c *consumers.Commands) {
 		for i := range found {
 			if c.Configure(found[i].Name, 0, &found[i].Config); found[i].Committed {
 				c.Commit(found[i].Name, 0, "")
 			}
-			a.inheritPause(c, &found[i].ConsumerState)
+			a.InheritPause(c, &found[i].ConsumerState)
 		}
 	})
 }

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -43,8 +43,9 @@ type Member struct {
 	// The client sets these before it joins. They never change.
 	Client     Client
 	Name       string
-	Filters    []string
-	Corr       uint32 // of its DELIVER frames
+	Identity   *auth.Identity
+	Filters    []string // that it has declared
+	Corr       uint32   // of its DELIVER frames
 	FrameLimit int
 	Notices    bool // the client has wire.FeatureNotices
 	Claims     bool // the client has wire.FeatureRejoin
@@ -88,7 +89,9 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 		err = &raft.NotLeaderError{Group: a.part.Group}
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
-	case !slices.Equal(c.Config.Filters, m.Filters):
+	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
+		err = a.part.NotLeader()
+	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
 		err = filterChanged(c.Name)
 	default:
 		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
@@ -96,9 +99,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	if m.gone = err != nil; m.gone {
 		return false, err
 	}
-	if g := a.groups[c.Name]; g != nil {
-		g.checkFiltersLocked()
-	}
+	a.currentGroupLocked(c.Name)
 	g := a.groupLocked(c)
 	m.group = g
 	i := slices.IndexFunc(g.members, func(other *Member) bool { return other.Name == m.Name })
@@ -135,7 +136,8 @@ func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
 func (m *Member) Stored() *wire.Stored {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	return &wire.Stored{Config: m.group.consumer.Config, Committed: m.group.consumer.Floor,
+	c := m.group.consumer
+	return &wire.Stored{Config: c.Config, Committed: c.Floor, ID: c.Definition, Revision: c.Revision,
 		Time: uint64(m.of.consumers.Config().Clock().UnixMilli())}
 }
 
@@ -199,57 +201,6 @@ func (m *Member) Returned() {
 		g.owner, m.had = nil, 0
 		g.balanceLocked()
 	}
-}
-
-// otherFilterLocked returns a member of the consumer that reads with another filter than q asks for. Each would pass over records that only the
-// other one wants, and a queue would give it records that only the other one may read.
-func (a *Partition) otherFilterLocked(q *wire.Consume) *Member {
-	g := a.groups[q.Consumer]
-	if g == nil {
-		return nil
-	}
-	i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name != q.Member && !slices.Equal(m.Filters, q.Config.Filters) })
-	if i < 0 {
-		return nil
-	}
-	return g.members[i]
-}
-
-var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "a consumer group", wire.KindQueue: "a queue"}
-
-// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
-func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
-	if err := validSettings(q.Consumer, &q.Config); err != nil {
-		return nil, err
-	}
-	p, err := cs.replicas.Find(q.Stream, q.Partition)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return env.Overlaps(p.Stream(), f) }) {
-		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
-			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
-	}
-	return p, nil
-}
-
-// validSettings returns an error if the name or a subject of a consumer is not valid.
-func validSettings(name string, c *wire.ConsumerConfig) error {
-	if err := wire.ValidConsumerName(name); err != nil {
-		return err
-	}
-	for _, f := range c.Filters {
-		if err := wire.ValidFilter(f); err != nil {
-			return err
-		}
-	}
-	if c.DeadLetter == "" {
-		return nil
-	}
-	if err := wire.ValidSubject(c.DeadLetter); err != nil {
-		return err
-	}
-	return checkLetterLoop(c)
 }
 
 // leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.

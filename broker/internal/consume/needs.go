@@ -24,6 +24,14 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 		}
 		all = append(all, one)
 	}
+	a.followLocked()
+	for name := range a.follower.due { // until its start or its new filters are stored, it may need any record
+		if s := a.stepLocked(name); s.need == binding && s.reads {
+			one := streamrules.Consumer{ID: math.MaxUint64 - s.to.Revision, Name: name, Filters: s.to.Config.Filters}
+			one.Left.Append(offsets.Range{End: math.MaxUint64})
+			all = append(all, one)
+		}
+	}
 	return all
 }
 

@@ -38,9 +38,22 @@ func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*O
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
 }
 
-// RemoveOffsets removes a consumer from partitions.
+// RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
+// again at the first record in single partitions.
 func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, g, offsets, who, nil)
+	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
+	for _, o := range offsets {
+		if o.Err != nil || !o.Found {
+			continue
+		}
+		if removed[o.Stream.ID] == nil {
+			removed[o.Stream.ID] = make(map[uint32]bool)
+		}
+		if removed[o.Stream.ID][o.Partition] = true; len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
+			o.Err = cs.InCatalog.Leave(ctx, name, o.Stream)
+		}
+	}
 }
 
 // CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
@@ -67,9 +80,9 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
 func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
-	found, _, err := cs.elsewhere(ctx, st, q, who)
+	found, err := cs.Definer(false).Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
-		if err = scope.Authorize(who.May, name, new(found[i].Scope()), nil); err == nil && found[i].Config.Kind != wire.KindPositions {
+		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
 			err = errTaken(name)
 		}
 	}
@@ -89,6 +102,9 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
+	if table := cs.Catalog.State().Consumers; table != nil && table.Named(r.Name) != nil {
+		r.Stamp = StampOf(cs.Catalog.State())
+	}
 	err := wire.ValidConsumerName(r.Name)
 	if err == nil {
 		err = cs.Catalog.State().AllRead(cluster.FormatCommits)

@@ -116,7 +116,7 @@ type owners struct {
 
 // owned is who owns the partitions of one consumer.
 type owned struct {
-	catalog *cluster.State
+	streams uint64 // cluster.State.MapVersion
 	members string
 	filters string
 	by      map[replica.Key]string // the member's name
@@ -140,8 +140,8 @@ func (o *owners) of(g *group) *Member {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.known[g.consumer.Name]
-	if k == nil || k.catalog != catalog || k.members != members || k.filters != filters {
-		k = &owned{catalog, members, filters, make(map[replica.Key]string)}
+	if k == nil || k.streams != catalog.MapVersion || k.members != members || k.filters != filters {
+		k = &owned{catalog.MapVersion, members, filters, make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
 		for _, st := range catalog.Living() {
 			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {

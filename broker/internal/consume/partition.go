@@ -19,6 +19,11 @@ import (
 type Partition struct {
 	consumers *Consumers
 	part      *replica.Partition
+	Legacy    LegacyMemory
+
+	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
+	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
+	Names
 
 	caughtUp atomic.Int32 // queues that wait for later records
 	waking   atomic.Bool  // a goroutine is about to wake them
@@ -38,12 +43,9 @@ type Partition struct {
 	after    []func()       // are called then, with mu
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
-	expired  expiredConsumers
 	earlier  earlierHolders
 	tallies  map[uint64]tally                         // by the ID of the consumer
 	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
-	claims   map[string]chan struct{}                 // by the name of the consumer; each is closed when its claim ends
-	madeFor  map[string]reach                         // by the name of the consumer; see noteReach
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
@@ -52,12 +54,13 @@ type Partition struct {
 
 	committing bool // a member in settling has committed or acked
 
+	follower follower
 	inheritance
 }
 
 // Attach returns the consumers of a partition that is being opened.
 func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
-	return &Partition{consumers: cs, part: p, madeFor: make(map[string]reach)}
+	return &Partition{consumers: cs, part: p, Legacy: cs.Legacy.Attach()}
 }
 
 // Of returns the consumers of a partition.
@@ -95,13 +98,15 @@ func (a *Partition) Restore(data []byte) error {
 func (a *Partition) Lead(leads bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.leads, a.fences, a.expired = leads, nil, nil
+	a.leads, a.fences, a.follower.confirmed = leads, nil, false
+	a.Legacy.LeaderChanged()
 	if leads {
 		a.earlier = holdersOf(&a.state)
 		a.noteTakeoverLocked()
 	} else {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
 	}
+	a.followLocked()
 	a.inheritLocked()
 	a.resumeLettersLocked()
 }
@@ -153,7 +158,8 @@ func (a *Partition) Advanced() {
 	}
 }
 
-// ExpireConsumers removes the consumers that had no members for as long as they say. After a change of the leader, the time begins anew.
+// ExpireConsumers removes the consumers outside the catalog that had no members for as long as they say. An election
+// restarts that time.
 func (cs *Consumers) ExpireConsumers(now time.Time) {
 	for _, p := range cs.replicas.Partitions.All() {
 		Of(p).expire(now)
@@ -173,7 +179,8 @@ func (a *Partition) expire(now time.Time) {
 		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
 			g.noteSkippedLocked()
 		}
-		if c.Config.Expire == 0 || a.groups[c.Name] != nil || a.uses[c.Name] != nil || c.PausedUntil > now.UnixMilli() {
+		inUse := a.groups[c.Name] != nil || a.uses[c.Name] != nil || c.PausedUntil > now.UnixMilli()
+		if c.Config.Expire == 0 || inUse || a.inCatalogLocked(c) {
 			continue
 		}
 		since, known := a.unused[c.ID]
@@ -184,7 +191,7 @@ func (a *Partition) expire(now time.Time) {
 		}
 		if unused[c.ID] = since; now.Sub(since) >= c.Config.Expire {
 			a.commands.Remove(c.ID)
-			a.noteExpiredLocked(c)
+			a.Legacy.Expired(c)
 		}
 	}
 	a.unused = unused

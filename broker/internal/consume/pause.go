@@ -30,7 +30,7 @@ func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
 // pause pauses a consumer until a time, or resumes it with 0. The caller has claimed its name. For a NATS consumer it
 // does nothing; see pauseExternal.
 func (a *Partition) pause(name string, until int64) error {
-	defer a.reconfigured(name)
+	defer a.Changed(name)
 	var refused error
 	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.PausedUntil == until || ofDoor(a.part.Stream(), c) {
@@ -61,8 +61,8 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 	return a.consumers.PauseExternal(st.Name, notedSettings(note).Name, end)
 }
 
-// inheritPause adds the command that gives a new consumer the pause that it has in another partition.
-func (a *Partition) inheritPause(out *consumers.Commands, from *api.ConsumerState) {
+// InheritPause adds the command that gives a new consumer the pause that it has in another partition.
+func (a *Partition) InheritPause(out *consumers.Commands, from *api.ConsumerState) {
 	if from.PausedUntil != 0 && a.consumers.UseFormat(cluster.FormatPauses) == nil {
 		out.Pause(from.Name, from.PausedUntil)
 	}

@@ -18,7 +18,8 @@ import (
 // A stream gets its consumers from a backup after its records. Until the restore ends, no client can use a consumer
 // there, and none expires. Otherwise a worker that starts early would get the jobs whose acks are still to come.
 
-func errRestoring(st *cluster.Stream) error {
+// ErrRestoring is the retriable error for that.
+func ErrRestoring(st *cluster.Stream) error {
 	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 2,
 		Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done", st.Name)}
 }
@@ -37,12 +38,21 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *save
 		return err
 	}
 	uses := storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
-	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" || !who.ByRules || who.ReadsAll {
+	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" {
 		return err
 	}
-	others, _, err := cs.elsewhere(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	state := cs.Catalog.State()
+	if table := state.Consumers; table != nil && !c.Committed && table.Reading(c.Name, st.ForConsumers()) == nil {
+		if err := table.CheckRoom(); err != nil {
+			return err
+		}
+	}
+	if !who.ByRules || who.ReadsAll {
+		return nil
+	}
+	others, err := cs.Definer(false).Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
-		err = scope.Authorize(who.May, c.Name, new(others[i].Scope()), nil)
+		err = scope.Authorize(who.May, c.Name, ScopeOf(&others[i]), nil)
 	}
 	return err
 }
@@ -53,7 +63,7 @@ func validRestored(c *saved.Consumer) error {
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
-	return validSettings(c.Name, &c.Config)
+	return ValidSettings(c.Name, &c.Config)
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
@@ -131,7 +141,7 @@ const mostUnacked = 1 << 26
 func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
-		if has.Config.Kind != c.Config.Kind || differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+		if has.Config.Kind != c.Config.Kind || Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
 		}
 		sum.Done = append(has.Done, c.Done...)

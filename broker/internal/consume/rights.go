@@ -13,31 +13,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Claim waits until no other request makes, changes, moves or removes the consumer with this name, and keeps others from that until release. The
-// state has a command only after Raft has applied it. So without a claim, two requests could both be authorized against the state from before either.
-//
-// It must not be called on a loop.
-func (a *Partition) Claim(name string) (release func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for other := a.claims[name]; other != nil; other = a.claims[name] {
-		a.mu.Unlock()
-		<-other
-		a.mu.Lock()
-	}
-	if a.claims == nil {
-		a.claims = make(map[string]chan struct{})
-	}
-	released := make(chan struct{})
-	a.claims[name] = released
-	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.claims, name)
-		close(released)
-	}
-}
-
 // ScopeOf returns what a consumer with these settings reads and writes.
 func ScopeOf(c *wire.ConsumerConfig) *scope.Consumer {
 	return &scope.Consumer{Reads: c.Filters, DeadLetter: c.DeadLetter}
@@ -92,4 +67,14 @@ func (m *Member) Authorize(may scope.Rights) error {
 	defer a.mu.Unlock()
 	name := m.group.consumer.Name
 	return scope.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
+}
+
+// MayRead reports whether the client of a member may read these filters.
+func (m *Member) MayRead(filters []string) bool { return m.of.consumers.MayRead(m.Identity, filters) }
+
+// Reads returns the filters of the records that the member gets. They include its own.
+func (m *Member) Reads() []string {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	return m.group.filters
 }

@@ -19,6 +19,7 @@ type saveRequest struct {
 	Stream    uint64
 	Partition uint32
 	After     string
+	Stamp     Stamp `json:",omitzero"`
 }
 
 // SavedPage has consumers of one partition, for a backup.
@@ -37,7 +38,7 @@ type SavedConsumer struct {
 
 // Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
 func (cs *Consumers) Save(ctx context.Context, st *cluster.Stream, partition uint32, after string) (page SavedPage, err error) {
-	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after}, &page)
+	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, StampOf(cs.Catalog.State())}, &page)
 	return page, err
 }
 
@@ -47,7 +48,7 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 	if err != nil {
 		return page, err
 	}
-	if p.Confirm(ctx) != nil {
+	if p.Confirm(ctx) != nil || cs.CatchUp(ctx, r.Stamp) != nil || Of(p).AwaitCatalog(ctx, "") != nil {
 		return page, p.NotLeader()
 	}
 	page.Removals = p.Erasures.Revision()

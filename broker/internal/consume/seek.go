@@ -18,7 +18,17 @@ const previewBytes = 512 << 20
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
+	if err := a.AwaitCatalog(a.consumers.Ctx, c.Name); err != nil {
+		return nil, err
+	}
+	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
+	if refused() {
+		return nil, ErrUpgraded(c.Name)
+	}
 	changed, err := a.changeClaimed(c, budget)
+	if err == nil && refused() { // the import may have missed the change
+		return nil, ErrUpgraded(c.Name)
+	}
 	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
@@ -63,13 +73,9 @@ func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *con
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	switch g, now := a.groups[name], a.state.Consumer(name); {
-	case g == nil || g.consumer == now:
-	case now == nil: // without RETRIABLE, because its members would make it again
-		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})
-	default:
-		g.endLocked(consumerMoved(name))
-	}
+	a.currentGroupLocked(name)
+	a.lookLocked(name)
+	a.followLocked()
 	return nil
 }
 
@@ -78,8 +84,8 @@ func consumerMoved(name string) error {
 }
 
 // keepsFinished reports whether a seek to an offset only skips records. After any other seek, all records from that offset on come again.
-func keepsFinished(c *consumers.Consumer, start, to uint64) bool {
-	return c.Config.Kind == wire.KindQueue && to > max(c.Floor, start)
+func keepsFinished(kind wire.ConsumerKind, from, to uint64) bool {
+	return kind == wire.KindQueue && to > from
 }
 
 // seek has a consumer go on elsewhere.
@@ -90,7 +96,7 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	var skipped, repeated []consumers.Range
 	look := func(now *consumers.Consumer) (keeps bool) {
 		s.Floor, skipped = now.Floor, now.Left(s.Start, s.To)
-		if keeps = keepsFinished(now, s.Start, s.To); !keeps {
+		if keeps = keepsFinished(now.Config.Kind, max(now.Floor, s.Start), s.To); !keeps {
 			repeated = now.Finished(s.To)
 		}
 		return keeps
@@ -102,8 +108,8 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		}
 		a.mu.Unlock()
 	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
-		if a.seekLocked(now, s.Start, s.To, look(now)); now.Since != 0 && c.Partition == nil { // late partitions move too
-			out.Since(s.Name, a.consumers.timeOf(c.Start))
+		if a.seekLocked(now, s.Start, s.To, look(now)); now.Since != 0 && c.Partition == nil { // for the partitions that lack it
+			out.Since(s.Name, a.consumers.TimeOf(c.Start))
 		}
 	}); err != nil {
 		return err
@@ -160,4 +166,16 @@ func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 		return nil
 	}
 	return a.deadLetterOne(now, s.Config.DeadLetter, d)
+}
+
+// TimeOf returns the time that a start means now, in Unix ms, for partitions that resolve it later.
+func (cs *Consumers) TimeOf(start wire.Start) int64 {
+	next := cs.Config().Clock().UnixMilli() + 1
+	switch start.From {
+	case wire.FromNext, wire.FromLast:
+		return next
+	case wire.FromTime:
+		return max(1, int64(min(start.Value, uint64(next))))
+	}
+	return 1
 }

@@ -85,13 +85,3 @@ func (c *Caller) Stream(state *cluster.State, name string) (*cluster.Stream, err
 	}
 	return st, nil
 }
-
-// CatalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
-// made the stream or given it more partitions, or given out the producer's id.
-func CatalogMayLag(code wire.Code) bool {
-	switch code {
-	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
-		return true
-	}
-	return false
-}

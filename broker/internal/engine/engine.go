@@ -41,7 +41,6 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
-	peer.Handle(ps, peer.AskDeclare, en.answerDeclare)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskKeyStates, en.answerKeyStates)
 	peer.Handle(ps, peer.AskTombstones, en.answerTombstones)

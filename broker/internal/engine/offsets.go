@@ -24,7 +24,8 @@ import (
 
 // Applicant returns the client as package consume judges it.
 func (c *Caller) Applicant() consume.Applicant {
-	return consume.Applicant{May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(), MayShare: c.MayShareGroup}
+	return consume.Applicant{ID: c.id, May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(),
+		MayShare: c.MayShareGroup, Reserve: c.Reserve}
 }
 
 // FetchOffsets is consume.Consumers.FetchOffsets for the client and a Kafka group.

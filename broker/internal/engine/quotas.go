@@ -68,6 +68,9 @@ func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, le
 			leads = append(leads, p.Group)
 		}
 		for _, s := range consume.Of(p).States("") {
+			if s.Defined { // existing counts it
+				continue
+			}
 			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) { // a filter can be wider than the stream
 				names[p.Group] = append(names[p.Group], s.Name)
 			}
@@ -269,7 +272,20 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 	if l == auth.Streams {
 		return en.streamsOf(t.Terms())
 	}
-	return consumersIn(reports, t.Who)
+	names = consumersIn(reports, t.Who)
+	state, may := en.Catalog.State(), en.guard.AnyOf(t.Terms().Holders)
+	if state.Consumers == nil || t.Terms().Limits[auth.Consumers] == 0 {
+		return names
+	}
+	readable := slices.DeleteFunc(slices.Clone(state.Living()), func(st *cluster.Stream) bool { return !may(auth.Read, st.AllSubjects()) })
+	for c := range state.Consumers.All {
+		reads := func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) }
+		if may(auth.Read, c.Config.Filters) || slices.ContainsFunc(readable, reads) {
+			names = append(names, c.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // consumersIn returns the names of a quota's consumers. Followers may still have one that was removed, so they count only if no leader has answered.

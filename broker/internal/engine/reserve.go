@@ -51,7 +51,8 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		began := time.Now()
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
-		if wanted.Limit == auth.Streams { // after the reports: a stream is in the catalog before it leaves Making
+		if wanted.Limit == auth.Streams || en.Catalog.State().Consumers != nil {
+			// After the reports: a name is in the catalog before it leaves Making.
 			if err := en.Catalog.Confirm(ctx); err != nil {
 				return err
 			}

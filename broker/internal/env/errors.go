@@ -215,3 +215,13 @@ const (
 	DeniedRevoked  = 3 // its certificate is revoked
 	DeniedOldCopy  = 4 // its data directory is an old copy
 )
+
+// CatalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
+// made the stream or given it more partitions, or given out the producer's id.
+func CatalogMayLag(code wire.Code) bool {
+	switch code {
+	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
+		return true
+	}
+	return false
+}

@@ -37,13 +37,18 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerC
 			return nil, err
 		}
 	}
+	if change.ID != 0 {
+		return a.InCatalog.Change(ctx, &change, caller.Applicant())
+	}
 	return a.consumersPart.ChangeConsumer(ctx, change)
 }
 
 func (*adminNode) DeclaresConsumers() error { return nil }
 
 func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error {
-	return a.manager.engine.As(*calls.Caller(ctx)).DeclareConsumer(ctx, streams, q, intent)
+	who := a.manager.engine.As(*calls.Caller(ctx)).Applicant()
+	who.Intent = intent
+	return a.manager.consumers.Definer(intent != scope.ToCreate && q.ID == 0).Declare(ctx, streams, q, who)
 }
 
 func (a *adminNode) KafkaStreams(ctx context.Context) (map[string][]uint64, []api.SilentPartition) {

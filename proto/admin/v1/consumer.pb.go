@@ -67,7 +67,12 @@ type Consumer struct {
 	// The end of its pause, if it is paused in any partition. A time in the year 9999: until it is resumed.
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	// Kafka clients have committed its offsets, and it has no other members. Only ListConsumers with separate sets this.
-	Kafka         bool `protobuf:"varint,21,opt,name=kafka,proto3" json:"kafka,omitempty"`
+	Kafka bool `protobuf:"varint,21,opt,name=kafka,proto3" json:"kafka,omitempty"`
+	// Tells it from other consumers with its name. 0 for NATS consumers, Kafka groups and before `tidewire cluster upgrade`,
+	// and if this message sums up several consumers.
+	Id uint64 `protobuf:"varint,22,opt,name=id,proto3" json:"id,omitempty"`
+	// What `tidewire cluster upgrade` or a restore had to decide, because the partitions differed. An update clears it.
+	ImportNote    string `protobuf:"bytes,23,opt,name=import_note,json=importNote,proto3" json:"import_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,6 +252,20 @@ func (x *Consumer) GetKafka() bool {
 		return x.Kafka
 	}
 	return false
+}
+
+func (x *Consumer) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Consumer) GetImportNote() string {
+	if x != nil {
+		return x.ImportNote
+	}
+	return ""
 }
 
 // QueueSettings are the settings that a client gave a queue.
@@ -1105,9 +1124,11 @@ type SeekConsumerRequest struct {
 	// Move the consumer only in this partition of the stream. Absent: in all.
 	Partition *uint32 `protobuf:"varint,7,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
 	// Say what would happen, but change nothing.
-	ValidateOnly  bool `protobuf:"varint,8,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ValidateOnly bool `protobuf:"varint,8,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// With validate_only: return unanswered partitions instead of an error.
+	PartialPreview bool `protobuf:"varint,9,opt,name=partial_preview,json=partialPreview,proto3" json:"partial_preview,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SeekConsumerRequest) Reset() {
@@ -1211,6 +1232,13 @@ func (x *SeekConsumerRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *SeekConsumerRequest) GetPartialPreview() bool {
+	if x != nil {
+		return x.PartialPreview
+	}
+	return false
+}
+
 type isSeekConsumerRequest_To interface {
 	isSeekConsumerRequest_To()
 }
@@ -1246,7 +1274,9 @@ func (*SeekConsumerRequest_Time) isSeekConsumerRequest_To() {}
 type SeekConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What happened in each partition.
-	Seeks         []*Seek `protobuf:"bytes,1,rep,name=seeks,proto3" json:"seeks,omitempty"`
+	Seeks []*Seek `protobuf:"bytes,1,rep,name=seeks,proto3" json:"seeks,omitempty"`
+	// The partitions that do not answer. They follow the seek when they return.
+	Unanswered    []*UnansweredPartitions `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1284,6 +1314,13 @@ func (*SeekConsumerResponse) Descriptor() ([]byte, []int) {
 func (x *SeekConsumerResponse) GetSeeks() []*Seek {
 	if x != nil {
 		return x.Seeks
+	}
+	return nil
+}
+
+func (x *SeekConsumerResponse) GetUnanswered() []*UnansweredPartitions {
+	if x != nil {
+		return x.Unanswered
 	}
 	return nil
 }
@@ -1474,7 +1511,9 @@ type DeleteStreamConsumerRequest struct {
 	// Name of the consumer.
 	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Name of the stream.
-	Stream        string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Instead of a stream: remove the consumer with this id from all its streams.
+	Id            uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1521,6 +1560,13 @@ func (x *DeleteStreamConsumerRequest) GetStream() string {
 		return x.Stream
 	}
 	return ""
+}
+
+func (x *DeleteStreamConsumerRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
 }
 
 type DeleteStreamConsumerResponse struct {
@@ -2024,7 +2070,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc5\x06\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf6\x06\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -2049,7 +2095,10 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12>\n" +
 	"\rlongest_delay\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\x12=\n" +
 	"\fpaused_until\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\x12\x14\n" +
-	"\x05kafka\x18\x15 \x01(\bR\x05kafka\"\xc2\x01\n" +
+	"\x05kafka\x18\x15 \x01(\bR\x05kafka\x12\x0e\n" +
+	"\x02id\x18\x16 \x01(\x04R\x02id\x12\x1f\n" +
+	"\vimport_note\x18\x17 \x01(\tR\n" +
+	"importNote\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -2123,7 +2172,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\"N\n" +
 	"\x13GetConsumerResponse\x127\n" +
-	"\bconsumer\x18\x01 \x01(\v2\x1b.tidewire.admin.v1.ConsumerR\bconsumer\"\x9f\x02\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x1b.tidewire.admin.v1.ConsumerR\bconsumer\"\xc8\x02\n" +
 	"\x13SeekConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x05first\x18\x02 \x01(\bH\x00R\x05first\x12\x14\n" +
@@ -2132,12 +2181,16 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x16\n" +
 	"\x06stream\x18\x06 \x01(\tR\x06stream\x12!\n" +
 	"\tpartition\x18\a \x01(\rH\x01R\tpartition\x88\x01\x01\x12#\n" +
-	"\rvalidate_only\x18\b \x01(\bR\fvalidateOnlyB\x04\n" +
+	"\rvalidate_only\x18\b \x01(\bR\fvalidateOnly\x12'\n" +
+	"\x0fpartial_preview\x18\t \x01(\bR\x0epartialPreviewB\x04\n" +
 	"\x02toB\f\n" +
 	"\n" +
-	"_partition\"E\n" +
+	"_partition\"\x8e\x01\n" +
 	"\x14SeekConsumerResponse\x12-\n" +
-	"\x05seeks\x18\x01 \x03(\v2\x17.tidewire.admin.v1.SeekR\x05seeks\"\xaf\x01\n" +
+	"\x05seeks\x18\x01 \x03(\v2\x17.tidewire.admin.v1.SeekR\x05seeks\x12G\n" +
+	"\n" +
+	"unanswered\x18\x02 \x03(\v2'.tidewire.admin.v1.UnansweredPartitionsR\n" +
+	"unanswered\"\xaf\x01\n" +
 	"\x04Seek\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
@@ -2148,10 +2201,11 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\aat_most\x18\a \x01(\bR\x06atMost\"3\n" +
 	"\x15DeleteConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\"\x18\n" +
-	"\x16DeleteConsumerResponse\"Q\n" +
+	"\x16DeleteConsumerResponse\"a\n" +
 	"\x1bDeleteStreamConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
-	"\x06stream\x18\x02 \x01(\tR\x06stream\"\x1e\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\"\x1e\n" +
 	"\x1cDeleteStreamConsumerResponse\"\xa1\x01\n" +
 	"\x16RedriveConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
@@ -2269,28 +2323,29 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	0,  // 23: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
 	25, // 24: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
 	12, // 25: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	19, // 26: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 27: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 28: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 29: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 30: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 31: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
-	17, // 32: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	20, // 33: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	22, // 34: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 35: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 36: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 37: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 38: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 39: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
-	18, // 40: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	21, // 41: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	23, // 42: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	35, // [35:43] is the sub-list for method output_type
-	27, // [27:35] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	7,  // 26: tidewire.admin.v1.SeekConsumerResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	19, // 27: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 28: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 29: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 30: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 31: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 32: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
+	17, // 33: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	20, // 34: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	22, // 35: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 36: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 37: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 38: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 39: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 40: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
+	18, // 41: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	21, // 42: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	23, // 43: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	36, // [36:44] is the sub-list for method output_type
+	28, // [28:36] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

@@ -71,7 +71,7 @@ type Node interface {
 	ArchivedBytes(*cluster.Stream) []uint64
 	// Restore adds records from a backup to a partition, and returns where the partition ends then.
 	Restore(context.Context, api.Restore) (end uint64, err error)
-	// DeclareConsumer creates a consumer in the partitions of the streams that lack it, with the caller's permissions. Only
+	// DeclareConsumer creates a consumer of the streams, with the caller's permissions. Only
 	// with ToUpdate may it change an existing one.
 	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error
 	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.

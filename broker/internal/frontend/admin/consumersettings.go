@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -51,36 +50,43 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 
 // UpdateConsumer implements adminv1.ConsumerAdminServiceServer.
 func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRequest) (*adminv1.UpdateConsumerResponse, error) {
-	all, found, err := s.findOne(ctx, r.Consumer, r.Stream)
+	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
-	q, err := consumerUpdate(r, found)
-	if err != nil {
-		return nil, err
-	}
-	if slices.ContainsFunc(found, func(c api.ConsumerState) bool { return c.Readers }) {
-		return nil, errGroupInUse(r.Consumer)
-	}
-	if found, err = s.complete(ctx, found); err != nil { // a partition that lacks the consumer has no settings to keep
-		return nil, err
-	}
-	streams := streamsWith(found)
-	if slices.Contains(pathsOf(r), "filters") {
-		streams, err = s.streamsAfter(ctx, all, q, streams)
-	}
-	if err == nil {
-		err = s.node.DeclareConsumer(ctx, streams, q, scope.ToUpdate)
-	}
-	unmatched := slices.DeleteFunc(found, func(c api.ConsumerState) bool { return hasStream(streams, c.Stream) })
-	if err == nil && len(unmatched) > 0 {
-		_, err = changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Remove: true}, unmatched)
+	q, err := consumerUpdate(r, n)
+	switch newFilters := slices.Contains(pathsOf(r), "filters"); {
+	case err != nil:
+	case n.hasReaders():
+		err = errGroupInUse(r.Consumer)
+	case len(n.defined) == 0:
+		err = s.updateCopies(ctx, all, q, n.states, newFilters)
+	default:
+		err = s.updateDefined(ctx, q, n, newFilters)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return new(adminv1.UpdateConsumerResponse), nil
 }
+
+func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, newFilters bool) error {
+	if q.ID = n.defined[0].ID; !newFilters {
+		q.Config.Filters = nil
+		return s.node.DeclareConsumer(ctx, nil, q, scope.ToUpdate)
+	}
+	streams, err := s.streamsFor(ctx, q)
+	if err != nil {
+		return err
+	}
+	reads := func(st *cluster.Stream) bool { return n.definedIn(st) != nil }
+	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.node.State().Living(), reads) {
+		return errOtherStreams
+	}
+	return s.node.DeclareConsumer(ctx, streams, q, scope.ToUpdate)
+}
+
+var errOtherStreams = badField("settings.filters", "match none of the streams that the consumer reads: create another consumer")
 
 var keepAll = new(wire.ConsumerConfig).Unset()
 
@@ -99,12 +105,12 @@ func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
 }
 
 // consumerUpdate returns what the leaders have to do for an update.
-func consumerUpdate(r *adminv1.UpdateConsumerRequest, found []api.ConsumerState) (q *wire.Consume, err error) {
-	has, paths := &found[0].Config, pathsOf(r)
-	named := new(adminv1.ConsumerSettings)
+func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume, err error) {
+	has, paths := n.config(), pathsOf(r)
+	given := new(adminv1.ConsumerSettings)
 	for f, v := range r.Settings.ProtoReflect().Range {
 		if slices.Contains(paths, string(f.Name())) {
-			named.ProtoReflect().Set(f, v)
+			given.ProtoReflect().Set(f, v)
 		}
 	}
 	q = &wire.Consume{Consumer: r.Consumer, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
@@ -118,12 +124,12 @@ func consumerUpdate(r *adminv1.UpdateConsumerRequest, found []api.ConsumerState)
 	case len(paths) == 0:
 		return nil, badField("settings", "give at least one setting to change")
 	case slices.Contains(paths, "filters"):
-	case hasOtherFilters(found, has.Filters):
+	case hasOtherFilters(n.local().states, has.Filters):
 		return nil, badField("settings.filters", "the consumer has different filters in its partitions: give the right ones")
 	default:
-		named.Filters = has.Filters
+		given.Filters = has.Filters
 	}
-	if q.Config, err = configOf(has.Kind, named); !slices.Contains(paths, "filters") {
+	if q.Config, err = configOf(has.Kind, given); !slices.Contains(paths, "filters") {
 		q.Config.Filters = has.Filters // in the order in which its members give them
 	}
 	return q, err
@@ -181,86 +187,4 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*cluster.St
 			"no stream captures the subjects %s: create the stream before its consumers", prose.SomeNames(wants.Reads))}
 	}
 	return streams, nil
-}
-
-// streamsAfter returns the streams of a consumer with new filters. Those that have it come first, because the others
-// inherit its settings from them.
-func (s *Server) streamsAfter(ctx context.Context, all Consumers, q *wire.Consume, before []*cluster.Stream) ([]*cluster.Stream, error) {
-	matched, err := s.streamsFor(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	kept := slices.DeleteFunc(before, func(st *cluster.Stream) bool { return !hasStream(matched, st) })
-	if len(kept) == 0 {
-		return nil, badField("settings.filters", "match none of the streams that the consumer reads: create another consumer")
-	}
-	added := slices.DeleteFunc(matched, func(st *cluster.Stream) bool { return hasStream(kept, st) })
-	others, silent := all.Consumers(ctx, q.Consumer)
-	if i := slices.IndexFunc(others, func(c api.ConsumerState) bool { return hasStream(added, c.Stream) }); i >= 0 {
-		return nil, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"stream %q has another consumer %q, and the two would become one", others[i].Stream.Name, q.Consumer)}
-	}
-	return append(kept, added...), s.allAnswer(ctx, []api.ConsumerState{{Config: q.Config}}, silent)
-}
-
-// streamsWith returns the streams of sorted states.
-func streamsWith(found []api.ConsumerState) (streams []*cluster.Stream) {
-	for i := range found {
-		streams = append(streams, found[i].Stream)
-	}
-	return slices.Compact(streams)
-}
-
-func hasStream(streams []*cluster.Stream, st *cluster.Stream) bool {
-	return slices.ContainsFunc(streams, func(other *cluster.Stream) bool { return other.ID == st.ID })
-}
-
-// findOne is find for a change of exactly one consumer, all of whose partitions must answer. stream may be empty if only
-// one consumer has the name.
-func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, []api.ConsumerState, error) {
-	if err := s.node.DeclaresConsumers(); err != nil {
-		return nil, nil, err
-	}
-	all, found, silent, err := s.find(ctx, name, stream, toChange)
-	if err != nil {
-		return nil, nil, err
-	}
-	groups := slices.DeleteFunc(separate(found), func(g []api.ConsumerState) bool {
-		return stream != "" && !slices.ContainsFunc(g, func(c api.ConsumerState) bool { return c.Stream.Name == stream })
-	})
-	switch streams := prose.SomeNames(merge(found, nil, false).Streams); {
-	case len(groups) == 0:
-		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", streams)
-	case len(groups) > 1:
-		return nil, nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(groups), streams)
-	}
-	return all, groups[0], s.allAnswer(ctx, groups[0], silent)
-}
-
-// complete creates a consumer in the partitions of its streams that no member has joined yet. It fails if one of them has
-// records, because only the members know where the consumer begins. complete returns the states of all partitions.
-func (s *Server) complete(ctx context.Context, found []api.ConsumerState) (_ []api.ConsumerState, err error) {
-	added := false
-	for rest := found; len(rest) > 0; {
-		first, n := &rest[0], 1
-		for n < len(rest) && rest[n].Stream == first.Stream {
-			n++
-		}
-		if rest = rest[n:]; n < len(first.Stream.Partitions) {
-			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
-			err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, scope.ToComplete)
-			if errors.Is(err, &wire.Error{Code: wire.CodeUnsupported}) && len(merge(found, nil, false).Members) > 0 {
-				err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
-					"the members have not joined all partitions of stream %q yet: repeat the call", first.Stream.Name)}
-			}
-			if err != nil {
-				return nil, err
-			}
-			added = true
-		}
-	}
-	if added {
-		_, found, err = s.findOne(ctx, found[0].Name, found[0].Stream.Name)
-	}
-	return found, err
 }

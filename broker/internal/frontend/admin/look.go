@@ -97,7 +97,8 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 // consumersFor returns the consumers that the viewer may see, with their partitions.
 func consumersFor(v *viewer, read *stored) (all []*adminv1.Consumer, unwatched map[string]bool) {
 	unwatched = make(map[string]bool)
-	for _, states := range v.listable(read.consumers) {
+	for _, n := range v.listable(read.consumers) {
+		states := n.states
 		for i := range states {
 			c := &states[i]
 			if r := c.OldestRecord; r != nil && !v.reads(c.Config.Filters) {
@@ -107,7 +108,8 @@ func consumersFor(v *viewer, read *stored) (all []*adminv1.Consumer, unwatched m
 				unwatched[c.Name] = true
 			}
 		}
-		all = append(all, merge(states, read.silent, true))
+		n.silent = read.silent
+		all = append(all, n.describe(true))
 	}
 	return all, unwatched
 }

@@ -29,13 +29,13 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 			return nil, badField("subject", "%v", err)
 		}
 	}
-	all, found, _, err := s.find(ctx, r.Consumer, "", toLook)
+	all, n, err := s.find(ctx, r.Consumer, "", toLook)
 	if err != nil {
 		return nil, err
 	}
 	var from []api.Redrive // programs may have used the same name in different streams, with different settings
-	for i := range found {
-		c := &found[i].Config
+	for i := range n.states {
+		c := &n.states[i].Config
 		at := slices.IndexFunc(from, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
 		switch {
 		case c.DeadLetter == "":

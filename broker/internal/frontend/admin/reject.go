@@ -18,16 +18,16 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	if len(r.Reason) > wire.MaxReason {
 		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
 	}
-	all, found, silent, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}
 	if r.Stream == "" || r.Partition == nil { // otherwise the other partitions do not matter
-		if err := s.allAnswer(ctx, found, silent); err != nil {
+		if err := s.allAnswer(ctx, n); err != nil {
 			return nil, err
 		}
 	}
-	found = slices.DeleteFunc(found, func(c api.ConsumerState) bool {
+	found := slices.DeleteFunc(n.states, func(c api.ConsumerState) bool {
 		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
 	})
 	switch {

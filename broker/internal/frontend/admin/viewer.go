@@ -64,7 +64,7 @@ func (v *viewer) mayList(_ auth.Action, _ string, filters ...string) error {
 }
 
 // listable returns the states that ListConsumers would show, by consumer. It takes over all.
-func (v *viewer) listable(all []api.ConsumerState) (shown [][]api.ConsumerState) {
+func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
 	v.listed = make(map[consumerIn]bool)
 	mark := func(states []api.ConsumerState, listed bool) {
 		for i := range states {
@@ -76,9 +76,9 @@ func (v *viewer) listable(all []api.ConsumerState) (shown [][]api.ConsumerState)
 	mark(all, false)
 	for len(all) > 0 {
 		n := ofFirst(all)
-		if states := usable(v.mayList, all[:n], toLook); len(states) > 0 {
+		if defined, states := usable(v.catalog, all[0].Name, all[:n], v.mayList, toLook); len(states) > 0 {
 			mark(states, true)
-			shown = append(shown, states)
+			shown = append(shown, &named{name: states[0].Name, defined: defined, states: states})
 		}
 		all = all[n:]
 	}

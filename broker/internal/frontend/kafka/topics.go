@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,7 +25,7 @@ type finder struct {
 // surely calls find. If its error may be out of date, it calls it again with the newest catalog.
 func (f *finder) surely(find func() error) error {
 	err := find()
-	if err == nil || !f.door.Clustered || !engine.CatalogMayLag(f.door.CodeOf(err)) {
+	if err == nil || !f.door.Clustered || !env.CatalogMayLag(f.door.CodeOf(err)) {
 		return err
 	}
 	if !f.confirmed {

@@ -23,13 +23,13 @@ type consumption struct {
 	session  *session
 	corr     uint32
 	part     *replica.Partition
-	patience time.Duration  // how long its connection may be silent
-	leaving  bool           // the client has sent UNSUBSCRIBE
-	credit   int64          // bytes that may still be sent; the last frame may exceed them
-	catalog  *cluster.State // the streams when the members' shares were last looked at
-	parked   bool           // the queue waits until the client has read
-	uncount  func()         // takes it off the client's quotas
-	about    wire.About     // for its errors
+	patience time.Duration // how long its connection may be silent
+	leaving  bool          // the client has sent UNSUBSCRIBE
+	credit   int64         // bytes that may still be sent; the last frame may exceed them
+	streams  uint64        // the catalog's MapVersion when the members' shares were last looked at
+	parked   bool          // the queue waits until the client has read
+	uncount  func()        // takes it off the client's quotas
+	about    wire.About    // for its errors
 	positionsReader
 }
 
@@ -60,7 +60,8 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	var changed string
 	return s.later(corr, func(ctx context.Context) (err error) {
 		caller := s.offLoop()
-		if changed, err = caller.ConfigureConsumer(ctx, a, q, caller.Applicant()); changed != "" {
+		if changed, err = a.Configure(ctx, q, caller.Applicant()); changed != "" {
+			changed = fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, changed)
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return env.Concerning(err, about)
@@ -92,7 +93,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.rebalance = cmp.Or(q.Rebalance, m.patience)
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
-		Claims: s.features&wire.FeatureRejoin != 0, Meter: s.reads}
+		Claims: s.features&wire.FeatureRejoin != 0, Meter: s.reads, Identity: &s.identity}
 	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
@@ -302,8 +303,8 @@ func (s *session) checkMembers(now time.Time) {
 			s.finish(corr)
 			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
 				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session", m.patience)})
-		case m.catalog != catalog:
-			m.catalog = catalog
+		case m.streams != catalog.MapVersion:
+			m.streams = catalog.MapVersion
 			m.member.Balance()
 			m.recheck() // a key-value store may capture the subject of its dead letters now
 		}

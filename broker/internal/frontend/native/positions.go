@@ -36,7 +36,7 @@ func (m *consumption) begin(at uint64) {
 	if m.member.Recalled() {
 		return
 	}
-	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Filters), start: wire.Start{From: wire.FromOffset, Value: at}}
+	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Reads()), start: wire.Start{From: wire.FromOffset, Value: at}}
 	c.located, c.next, c.announced = true, at, at
 	c.reader = m.part.Reader(at)
 	m.cursor = c

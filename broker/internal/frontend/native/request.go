@@ -52,7 +52,7 @@ func (s *session) request(f wire.Frame) error {
 	switch {
 	case we.Code == wire.CodeMalformed || we.Code == wire.CodeState:
 		return we // the client and the node disagree about the state of the connection
-	case s.server.Clustered && f.Op != wire.OpSub && engine.CatalogMayLag(we.Code):
+	case s.server.Clustered && f.Op != wire.OpSub && env.CatalogMayLag(we.Code):
 		f.Body = bytes.Clone(f.Body)
 		err = s.later(f.Corr, s.server.Catalog.Confirm, func() {
 			if err := s.handle(f); err != nil {

@@ -1,13 +1,12 @@
-package consume
+package legacy
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -24,13 +23,13 @@ import (
 // since is the earliest Since of that consumer in the stream here. If q needs it, elsewhere waits for all leaders of that stream, up to peer.StatusTime.
 //
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) (found []State, since int64, err error) {
-	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
+func (d *Definer) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who consume.Applicant) (found []consume.State, since int64, err error) {
+	others := slices.DeleteFunc(slices.Clone(d.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	again := q.Join == wire.JoinAgain // the partitions in which it has not expired may have newer settings than the member
 	asksHere := again || moves(q.Start)
-	found, _, _, _ = cs.askEveryone(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
+	found = d.consumers.AskSettings(ctx, q.Consumer, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})
@@ -41,51 +40,54 @@ func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wir
 			since = earliest(since, found[i].Since)
 		}
 	}
-	found = slices.DeleteFunc(found, func(c State) bool {
+	found = slices.DeleteFunc(found, func(c consume.State) bool {
 		return c.Stream.ID == here.ID && !again || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
 	})
-	slices.SortFunc(found, func(a, b State) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
-	if i := slices.IndexFunc(found, func(c State) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
+	slices.SortFunc(found, func(a, b consume.State) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
+	if i := slices.IndexFunc(found, func(c consume.State) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
 		found[0], found[i] = found[i], found[0]
 		return found, since, nil
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new, or that it is paused.
-	keeps := q.Join != wire.JoinDeclare || who.keptSettings(q) != 0
+	keeps := q.Join != wire.JoinDeclare || who.KeptSettings(q) != 0
 	inherits := q.Config.Kind == wire.KindQueue && keeps || q.Start.From != wire.FromFirst ||
-		cs.Catalog.State().Uses(cluster.FormatPauses)
+		d.Catalog.State().Uses(cluster.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
-			return nil, 0, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
-				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
+			return nil, 0, consume.ErrMayExist(q.Consumer, here)
 		}
 	}
 	return found, since, nil
 }
 
-// settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
-// of a door, because each of them reads only its own stream.
-func (cs *Consumers) settingsHere(name string) (all []State) {
+// Holders implements consume.Definer.
+func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
+	found, _, err := d.elsewhere(ctx, st, q, who)
+	for i := range found {
+		all = append(all, found[i].Config)
+	}
+	return all, err
+}
+
+// Settings implements consume.LegacyDefiner. It answers once for each stream, and leaves out the consumers of a door,
+// because each of them reads only its own stream.
+func (d *Definer) Settings(name string) (all []consume.State) {
 	index := make(map[uint64]int) // in all, by stream
-	for _, p := range cs.replicas.Partitions.All() {
-		st, a := p.Stream(), Of(p)
-		if p.Gone.Load() || !p.Raft.IsLeader() {
-			continue
-		}
-		a.mu.Lock()
+	for a := range d.consumers.Led {
+		st := a.Replica().Stream()
 		i, listed := index[st.ID]
-		switch c := a.state.Consumer(name); {
-		case c == nil || ofDoor(st, c):
+		switch c := a.View(name); {
+		case c == nil || c.OfDoor:
 		case listed:
 			all[i].Since = earliest(all[i].Since, c.Since)
 		default:
 			index[st.ID] = len(all)
-			made := a.madeFor[name]
-			all = append(all, State{StreamID: st.ID, Since: c.Since, MadeSince: made.since,
-				ConsumerState: api.ConsumerState{Name: name, Config: c.Config, PausedUntil: pausedUntil(st, c),
+			made := memoryOf(a).reachOf(name)
+			all = append(all, consume.State{StreamID: st.ID, Since: c.Since, MadeSince: made.since,
+				ConsumerState: api.ConsumerState{Name: name, Config: c.Config, PausedUntil: c.PausedUntil,
 					MadeFor: append([]uint64{st.ID}, made.streams...)}})
 		}
-		a.mu.Unlock()
 	}
 	return all
 }

@@ -1,16 +1,17 @@
-package consume
+package legacy
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // An election restarts the timer after which a partition removes an unused consumer. So a member can return when its
-// consumer has expired in only some partitions. These would look late, and repeat all records since the first join.
+// consumer has expired in only some partitions. These would repeat all records since the first join.
 // Their leaders therefore remember the last offsets. Without that memory they repeat records, and skip none.
 // A node forgets them when it stops leading, because it may miss a later seek.
 
@@ -31,10 +32,18 @@ func (all *expiredConsumers) forget(name string) {
 	*all = slices.DeleteFunc(*all, func(e expiredConsumer) bool { return e.name == name })
 }
 
-func (a *Partition) noteExpiredLocked(c *consumers.Consumer) {
-	a.expired.forget(c.Name)
-	since := cmp.Or(c.Since, a.madeFor[c.Name].since)
-	a.expired = append(a.expired[max(0, len(a.expired)+1-mostExpired):], expiredConsumer{c.Name, since, c.Config.Expire, c.Floor})
+func (m *memory) LeaderChanged() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expired = nil
+}
+
+func (m *memory) Expired(c *consumers.Consumer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expired.forget(c.Name)
+	since := cmp.Or(c.Since, m.madeFor[c.Name].since)
+	m.expired = append(m.expired[max(0, len(m.expired)+1-mostExpired):], expiredConsumer{c.Name, since, c.Config.Expire, c.Floor})
 }
 
 // expiredHere reports whether the consumer of q has expired here, and still exists in another partition or for its
@@ -42,13 +51,13 @@ func (a *Partition) noteExpiredLocked(c *consumers.Consumer) {
 //
 // The Since of one consumer differs slightly between partitions that were joined at once. That of a new consumer with the
 // same name is later by at least the expiry, unless it starts at a time in the past.
-func (a *Partition) expiredHere(q *wire.Consume, first int64, elsewhere []State) (expiredConsumer, bool) {
+func (m *memory) expiredHere(q *wire.Consume, first int64, elsewhere []consume.State) (expiredConsumer, bool) {
 	if len(elsewhere) > 0 {
 		first = cmp.Or(first, elsewhere[0].Since)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, e := range a.expired {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range m.expired {
 		if e.name == q.Consumer && q.Join == wire.JoinAgain {
 			return e, true
 		}

@@ -1,0 +1,286 @@
+package consume
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// need is what a name needs, so that a partition agrees with the catalog.
+type need int
+
+const (
+	nothing      need = iota
+	newerCatalog      // the partition has stored a change that this node's catalog lacks
+	importing         // the catalog does not know the partition's copy
+	removing
+	binding
+)
+
+// step brings one name in a partition up to date.
+type step struct {
+	need need
+	name string
+
+	// The fields below are for binding.
+	to    *definitions.Consumer
+	reads bool   // it reads the stream; otherwise its progress is dormant
+	owns  bool   // the progress is its own, not that of a Kafka group or of another consumer
+	fresh bool   // it does not continue the progress, if there is any
+	after uint64 // the partition has stored the moves up to this revision
+
+	// What the partition has.
+	filters    []string
+	floor, end uint64
+
+	// resolve sets these.
+	at      uint64 // the new floor, with fresh or seeks
+	seeks   bool
+	repeats bool // finished records after at come again
+}
+
+// stepLocked compares a name with follower.seen. Progress belongs to its name: a consumer continues whatever it finds
+// under that name, unless that was deleted.
+func (a *Partition) stepLocked(name string) step {
+	table, c := a.follower.seen.table, a.state.Progress(name)
+	if table == nil {
+		return step{}
+	}
+	st := a.follower.seen.stream
+	s := step{need: binding, name: name, to: table.Reading(name, st.ForConsumers()), fresh: c == nil}
+	switch s.reads = s.to != nil; {
+	case c == nil && s.reads:
+		return s
+	case c == nil, ofDoor(st, c):
+		return step{}
+	case c.Revision > table.Last:
+		return step{need: newerCatalog}
+	}
+
+	id := c.Definition
+	if imported := table.Imported[st.ID][name]; !a.localLocked(c) && (id == 0 || table.Lost(id)) {
+		id = imported
+	}
+	owner := table.Owner(name, id)
+	s.to, s.after, s.filters, s.floor, s.end = cmp.Or(s.to, owner), c.Revision, c.Config.Filters, c.Floor, c.End()
+	s.owns = s.to == owner
+	switch deleted := table.Deleted(name, id); {
+	case deleted && !s.reads:
+		s.need = removing
+	case deleted:
+		s.fresh = true
+	case !s.reads && (c.Dormant || a.localLocked(c)):
+		s.need = nothing
+	case s.to == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
+		s.need = removing
+	case s.to == nil:
+		s.need = importing
+	case c.Binding == s.binding():
+		s.need = nothing
+	case owner != nil && !s.owns: // another consumer has left the stream, and may have passed records that this one wants
+		s.fresh = c.Config.Kind != s.to.Config.Kind || !env.CoversFilters(s.filters, s.to.Config.Filters) || a.dropped(owner, s.after)
+	}
+	return s
+}
+
+func (s *step) binding() consumers.Binding {
+	return consumers.Binding{Definition: s.to.ID, Revision: s.to.Revision, Dormant: !s.reads}
+}
+
+// dropped reports whether a consumer has given up its progress here after a revision.
+func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
+	return slices.ContainsFunc(c.Moves, func(m definitions.Move) bool {
+		_, here := m.In(a.part.Stream().ID, a.part.Number)
+		return here && m.Kind == definitions.Drop && m.Revision > after
+	})
+}
+
+// localLocked reports whether a consumer stays out of the catalog: that of a NATS client, the offsets of a Kafka group, or
+// the notes of a redrive. A native member brings the last two into it.
+func (a *Partition) localLocked(c *consumers.Consumer) bool {
+	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, redriveSuffix) && a.groups[c.Name] == nil
+	return c.Definition == 0 && (redrive || a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c))
+}
+
+// InCatalog reports whether only the catalog may change the consumer that the partition has under a name.
+func (a *Partition) InCatalog(name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.state.Consumer(name)
+	return c != nil && a.inCatalogLocked(c)
+}
+
+func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
+	return c.Definition != 0 || a.consumers.Catalog.State().Consumers != nil && !a.localLocked(c)
+}
+
+// take stores the steps, and tells their members.
+func (a *Partition) take(steps []*step) (err error) {
+	term := a.part.Raft.Group().Term()
+	steps = slices.DeleteFunc(steps, func(s *step) bool {
+		failed := a.resolve(s)
+		if failed != nil && a.part.Leads() {
+			a.part.TaskFailed("consumer_start", fmt.Errorf("consumer %s: %w", s.name, failed))
+		}
+		err = cmp.Or(err, failed)
+		return failed != nil
+	})
+	err = cmp.Or(a.Command(func(*consumers.Commands) {
+		for i := 0; i < len(steps) && a.part.Raft.Group().Term() == term; i++ { // another leader may have taken them
+			a.addLocked(steps[i])
+		}
+	}), err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range steps {
+		a.tellMembersLocked(s.name)
+	}
+	return err
+}
+
+// resolve works out where the moves of a step lead, one after the other. It may read the log.
+func (a *Partition) resolve(s *step) error {
+	if s.need != binding {
+		return nil
+	}
+	start, placed := a.part.Start(), !s.fresh
+	if s.at = s.floor; s.fresh {
+		s.at, s.after = start, 0
+	}
+	for _, m := range s.to.Moves {
+		target, here := m.In(a.part.Stream().ID, a.part.Number)
+		if !here || m.Revision <= s.after {
+			continue
+		}
+		to, err := a.offsetOf(target)
+		switch {
+		case err != nil:
+			return err
+		case m.Kind == definitions.Drop && (s.owns || s.fresh):
+			s.at, s.fresh, placed = start, true, false
+		case m.Kind == definitions.Begin && !placed:
+			s.at, placed = to, true
+		case m.Kind == definitions.Seek:
+			s.repeats = s.repeats || !keepsFinished(s.to.Config.Kind, max(s.at, start), to)
+			s.at, s.seeks, placed = to, true, true
+		case m.Kind == definitions.Widen && !s.fresh && !s.seeks && a.passedLate(s, &m, to):
+			s.at, s.seeks, s.repeats = min(s.at, to), true, true
+		}
+	}
+	if s.fresh && !s.reads {
+		s.need = removing
+	}
+	return nil
+}
+
+// offsetOf resolves the target of a move. An offset that retention has deleted since stays, so that the loss is reported.
+func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
+	if target.From == wire.FromOffset {
+		return min(target.Value, a.part.High()), nil // a recovery may have cut the log
+	}
+	return a.part.Resolve(target)
+}
+
+// WidenTime is how long a change that adds filters waits for a leader that does not confirm it. A leader that follows
+// within half of that time has passed no record that was published after the change had returned.
+const WidenTime = 2 * time.Second
+
+// passedLate reports whether the leader follows a Widen late, and has passed a record since from that only the new filters
+// match. It was then partitioned from the catalog, but not from its members.
+func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
+	if a.consumers.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value))) < WidenTime/2 {
+		return false
+	}
+	passed := []consumers.Range{{Start: max(from, a.part.Start()), End: s.end}}
+	a.mu.Lock()
+	if a.groups[s.name] != nil { // its members are ahead of what is stored
+		passed[0].End = a.part.High()
+	}
+	a.mu.Unlock()
+	if passed[0].Empty() {
+		return false
+	}
+	before, vague := a.countMatching(s.filters, passed, new(int64(countBytes)))
+	now, _ := a.countMatching(slices.Concat(s.filters, s.to.Config.Filters), passed, new(int64(countBytes)))
+	return vague || now > before
+}
+
+// addLocked adds the commands of a step.
+func (a *Partition) addLocked(s *step) {
+	c := a.state.Progress(s.name)
+	if s.need == removing || s.fresh || s.seeks {
+		delete(a.fences, s.name) // a Kafka commit that is under way must not undo the change
+	}
+	switch {
+	case c == nil && !s.fresh: // it was removed meanwhile, so the next step decides
+	case s.need == removing && c != nil:
+		a.commands.Remove(c.ID)
+	case s.need == binding:
+		if s.seeks && !s.fresh {
+			a.seekLocked(c, a.part.Start(), s.at, !s.repeats)
+		}
+		b := consumers.Bind{Binding: s.binding(), Name: s.name, Config: s.to.Config, PausedUntil: s.to.PausedUntil,
+			Fresh: s.fresh && c != nil, Offset: s.at}
+		if b.Dormant {
+			b.Config = c.Config // these filters tell which records it has passed
+		}
+		a.commands.Bind(&b)
+	}
+}
+
+// Changed tells the members of a consumer that it has changed. It must follow each change that the catalog has not caused.
+func (a *Partition) Changed(name string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.tellMembersLocked(name)
+	a.lookLocked(name)
+	a.followLocked()
+}
+
+func (a *Partition) tellMembersLocked(name string) {
+	if g := a.currentGroupLocked(name); g != nil {
+		for _, m := range g.members {
+			m.Client.Reconfigured()
+		}
+		g.followPauseLocked()
+	}
+}
+
+// currentGroupLocked returns the group of a consumer, or nil. It first ends a group that the state has outdated.
+func (a *Partition) currentGroupLocked(name string) *group {
+	switch g, now := a.groups[name], a.state.Consumer(name); {
+	case g == nil:
+	case g.consumer == now:
+		g.checkFiltersLocked()
+	case a.removedLocked(g.consumer):
+		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})
+	default:
+		g.endLocked(consumerMoved(name))
+	}
+	return a.groups[name]
+}
+
+// removedLocked reports whether a client has removed a consumer, so that its members must not create it again.
+func (a *Partition) removedLocked(was *consumers.Consumer) bool {
+	if table := a.follower.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
+		return !table.Expired(was.Definition, was.Config.Expire)
+	}
+	return a.state.Progress(was.Name) == nil
+}
+
+// Resume lets a consumer that was created again after its expiry continue at an offset, unless it has begun here.
+func (a *Partition) Resume(name string, at uint64) error {
+	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if a.groups[name] == nil && c.Holder() == "" && c.End() <= a.part.Start() {
+			out.Done(c.ID, consumers.Range{End: at})
+		}
+	})
+}

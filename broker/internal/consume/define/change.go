@@ -1,0 +1,105 @@
+package define
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Change implements consume.CatalogDefiner.
+func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume.Applicant) (moved []api.ConsumerState, err error) {
+	defer d.names.Claim(r.Name)()
+	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+		old := state.Consumers.Owner(r.Name, r.ID)
+		if old == nil && r.Remove {
+			return nil, nil
+		} else if old == nil {
+			return nil, errChanged(r.Name)
+		}
+		streams := where(streamsOf(state, old), func(st *cluster.Stream) bool { return r.Streams == nil || slices.Contains(r.Streams, st.ID) })
+		err := d.mayChange(r, who, old, streams)
+		next := old.Next()
+		c := &change{Edit: state.Consumers.Edit(r.Name, next), streams: streams, await: question{Moved: r.PauseUntil == nil}}
+		switch {
+		case err != nil:
+		case r.Remove && r.Streams == nil:
+			c.Put, c.Delete = nil, []uint64{old.ID}
+		case r.Remove:
+			c = leave(state, old, streams)
+		case r.PauseUntil != nil:
+			next.PausedUntil, err = *r.PauseUntil, d.mayPause(ctx, r, streams)
+		default:
+			moved, err = d.seek(ctx, *r, next, streams)
+		}
+		if err != nil || r.Check {
+			return nil, err
+		}
+		return c, nil
+	})
+	return moved, err
+}
+
+func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *definitions.Consumer, streams []*cluster.Stream) error {
+	err := authorize(who, c)
+	for i := 0; i < len(streams) && err == nil; i++ {
+		err = cmp.Or(who.CheckShare(r.Name, streams[i]), d.consumers.CheckRoom(streams[i], r))
+	}
+	return err
+}
+
+func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams []*cluster.Stream) error {
+	if *r.PauseUntil == 0 {
+		return nil
+	}
+	s := d.survey(ctx, streams, question{Name: r.Name, Details: true})
+	if slices.ContainsFunc(s.in(streams...), func(r *report) bool { return r.Kafka }) {
+		return external.CannotPause(r.Name)
+	}
+	return nil
+}
+
+// seek adds a seek to next, and returns what it does in the partitions that answer.
+func (d *Definer) seek(ctx context.Context, r api.ConsumerChange, next *definitions.Consumer, streams []*cluster.Stream) ([]api.ConsumerState, error) {
+	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
+	for _, st := range streams {
+		if r.Streams = append(r.Streams, st.ID); st.FromBackup() { // the backup may still bring offsets
+			return nil, consume.ErrRestoring(st)
+		}
+	}
+	start := d.pinned(r.Start)
+	s := d.survey(ctx, streams, question{Name: r.Name, Start: &r.Start})
+	previews := make(map[replica.Key]api.ConsumerState)
+	for _, p := range d.consumers.Preview(ctx, s.servers, r) {
+		if key := (replica.Key{Stream: p.Stream.ID, Number: p.Partition}); s.reports[key] == nil || p.To >= s.reports[key].Offset {
+			s.reports[key], previews[key] = &report{Offset: p.To}, p
+		}
+	}
+	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, streams, start)
+}
+
+// leave returns the change that removes streams from a consumer. With its last stream, it deletes the consumer.
+func leave(state *cluster.State, old *definitions.Consumer, streams []*cluster.Stream) *change {
+	if len(streams) == 0 {
+		return nil
+	}
+	next := old.Next()
+	for _, st := range streams {
+		next.Without = append(next.Without, st.ID)
+	}
+	addMove(next, definitions.Drop, streams, wire.Start{})
+	c := &change{Edit: state.Consumers.Edit(old.Name, next), streams: streams, await: question{Moved: true}}
+	if len(streamsOf(state, next)) == 0 {
+		c.Put, c.Delete = nil, []uint64{old.ID}
+	}
+	return c
+}

@@ -1,0 +1,303 @@
+package define
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Declare implements consume.Definer. An update names its consumer by q.ID, and keeps the filters if q has none.
+func (d *Definer) Declare(ctx context.Context, _ []*cluster.Stream, q *wire.Consume, who consume.Applicant) error {
+	defer d.names.Claim(q.Consumer)()
+	_, err := d.declare(ctx, q, who)
+	return err
+}
+
+// declare creates or changes a consumer. changed says in words what it has tried to change.
+func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Applicant) (changed string, err error) {
+	if err := d.awaitImport(ctx, q, who); err != nil {
+		return "", err
+	}
+	var made func()
+	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+		x := declaration{Definer: d, state: state, q: new(*q), who: who}
+		c, err := x.plan(ctx)
+		if c != nil && x.next.ID == 0 && made == nil {
+			made, err = who.ReserveConsumer(ctx, q.Consumer)
+		}
+		if c != nil && err == nil {
+			changed = x.changes
+		}
+		return c, err
+	})
+	if made != nil {
+		made()
+	}
+	return changed, err
+}
+
+// declaration plans one attempt to create or change a consumer.
+type declaration struct {
+	*Definer
+	state *cluster.State
+	q     *wire.Consume
+	who   consume.Applicant
+
+	old     []*definitions.Consumer // the first one continues, and takes over the others; empty: the consumer is new
+	next    *definitions.Consumer
+	changes string // in words
+}
+
+// plan returns the change, or nil if there is none.
+func (x *declaration) plan(ctx context.Context) (*change, error) {
+	if err := x.find(); err != nil {
+		return nil, err
+	}
+	if err := x.merge(); err != nil {
+		return nil, err
+	}
+	if x.isOlderInstance(ctx) {
+		x.next.Config.Filters = x.old[0].Config.Filters
+	}
+	var has *wire.ConsumerConfig
+	if len(x.old) > 0 {
+		has = &x.old[0].Config
+		x.changes = consume.Differences(has, &x.next.Config)
+	}
+	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
+	switch {
+	case x.changes != "" && x.who.Intent == scope.ToCreate:
+		return nil, consume.ErrWouldChange(x.q.Consumer, x.changes)
+	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
+		return nil, nil
+	}
+	c := &change{Edit: x.state.Consumers.Edit(x.q.Consumer, x.next), streams: streamsOf(x.state, append(x.old, x.next)...)}
+	if err := x.who.CheckShare(c.Name, c.streams...); err != nil {
+		return nil, err
+	}
+	for i := 0; i < len(c.streams) && x.who.Intent != scope.ToJoin; i++ {
+		if err := x.consumers.CheckRoom(c.streams[i], &api.ConsumerChange{Name: c.Name}); err != nil {
+			return nil, err
+		}
+	}
+	if !sameStreams || x.who.Intent == scope.ToUpdate {
+		if err := x.fitPartitions(ctx, c); err != nil {
+			return nil, err
+		}
+	}
+	if err := x.consumers.CheckDeadLetters(x.q, x.who, has, &x.next.Config); err != nil {
+		return nil, err
+	}
+	if has == nil && x.who.Intent == scope.ToJoin { // the member waits for each partition that it joins
+		c.streams = nil
+	}
+	return c, nil
+}
+
+// find sets x.old. Consumers with one name are different ones as long as they read different streams.
+func (x *declaration) find() error {
+	q, table := x.q, x.state.Consumers
+	if x.who.Intent == scope.ToUpdate {
+		if x.old = append(x.old, table.Owner(q.Consumer, q.ID)); x.old[0] == nil {
+			return errChanged(q.Consumer)
+		}
+		return authorize(x.who, x.old[0])
+	}
+	reached := streamsOf(x.state, &definitions.Consumer{Config: q.Config})
+	var collision error
+	for _, c := range table.Named(q.Consumer) {
+		shared := slices.IndexFunc(reached, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
+		included := c.Config.Kind == q.Config.Kind && definitions.Subset(c.Config.Filters, q.Config.Filters)
+		if shared < 0 && !included {
+			continue
+		}
+		if err := authorize(x.who, c); err != nil {
+			return err
+		}
+		if !definitions.Overlap(c.Config.Filters, q.Config.Filters) {
+			collision = definitions.ErrCollision(c.Name, reached[shared].Name)
+		}
+		if x.old = append(x.old, c); sameFilters(c.Config.Filters, q.Config.Filters) {
+			x.old[0], x.old[len(x.old)-1] = c, x.old[0]
+		}
+	}
+	if len(x.old) > 1 {
+		return collision
+	}
+	return nil
+}
+
+// merge sets x.next to what the client asks for.
+func (x *declaration) merge() error {
+	q := x.q
+	for _, c := range x.old {
+		switch {
+		case c.Config.Kind != q.Config.Kind:
+			return consume.ErrOtherKind(c.Name, c.Config.Kind)
+		case q.Join != wire.JoinDeclare && !sameFilters(c.Config.Filters, q.Config.Filters):
+			return consume.ErrOtherFilters(q, c.Config.Filters)
+		case q.Join != wire.JoinDeclare:
+			*q = *consume.WithoutSettings(q)
+		}
+	}
+	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
+		q.Start = wire.Start{From: wire.FromFirst}
+	}
+	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID}
+	if len(x.old) > 0 {
+		has := &x.old[0].Config
+		if x.next = x.old[0].Next(); q.Config.Filters != nil {
+			x.next.Without = nil
+		}
+		if q.Config.Filters == nil || sameFilters(q.Config.Filters, has.Filters) {
+			q.Config.Filters = has.Filters
+		}
+		x.next.Config, x.next.Differed = consume.Merged(q, has, x.who.KeptSettings(q)), ""
+		for _, c := range x.old[1:] {
+			x.next.Merged = append(append(x.next.Merged, c.ID), c.Merged...)
+			x.next.Moves, x.next.PausedUntil = append(x.next.Moves, c.Moves...), max(x.next.PausedUntil, c.PausedUntil)
+		}
+		slices.SortStableFunc(x.next.Moves, func(a, b definitions.Move) int { return cmp.Compare(a.Revision, b.Revision) })
+	}
+	if err := consume.ValidSettings(q.Consumer, &q.Config); err != nil {
+		return err
+	}
+	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
+}
+
+// isOlderInstance reports whether a join lacks filters of a consumer that may have members. It then removes none: in a
+// rolling deploy that adds a filter, old instances can restart.
+func (x *declaration) isOlderInstance(ctx context.Context) bool {
+	if x.who.Intent != scope.ToJoin || len(x.old) != 1 {
+		return false
+	}
+	c := x.old[0]
+	if slices.Equal(x.q.Config.Filters, c.Config.Filters) || !definitions.Subset(x.q.Config.Filters, c.Config.Filters) {
+		return false
+	}
+	for a := range x.consumers.Led { // spares an older client a survey for each partition
+		if v := a.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
+			return true
+		}
+	}
+	streams := streamsOf(x.state, c)
+	s := x.survey(ctx, streams, question{Name: c.Name, Details: true})
+	return len(s.members) > 0 || !s.complete(streams...) || slices.ContainsFunc(s.in(streams...), func(r *report) bool { return r.Rejoining })
+}
+
+// fitPartitions checks the change against what the partitions have, and adds its moves.
+func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
+	var added, left, widened []*cluster.Stream
+	for _, st := range c.streams {
+		is := st.ForConsumers()
+		switch i := slices.IndexFunc(x.old, func(c *definitions.Consumer) bool { return c.Reads(is) }); {
+		case i < 0:
+			added = append(added, st)
+		case !x.next.Reads(is):
+			left = append(left, st)
+		case widens(x.old[i].Config.Filters, x.next.Config.Filters, st):
+			widened = append(widened, st)
+		}
+	}
+	ask, start := question{Name: c.Name, Details: true, Filters: x.next.Config.Filters}, x.pinned(x.q.Start)
+	if start.From != wire.FromFirst && len(added) > 0 {
+		ask.Start = &x.q.Start
+	}
+	s := x.survey(ctx, c.streams, ask)
+	if !slices.Equal(c.Seen, x.Catalog.State().Consumers.Edit(c.Name).Seen) { // the answers are about another consumer
+		return definitions.ErrConflict
+	}
+	for _, st := range added {
+		if err := x.mayEnter(s, st); err != nil {
+			return err
+		}
+	}
+	if err := x.checkMembers(s); err != nil {
+		return err
+	}
+	if x.who.Intent == scope.ToUpdate { // after a join, the offsets wait for their filter to return
+		addMove(x.next, definitions.Drop, left, wire.Start{})
+	}
+	addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext}))
+	if c.widens = len(widened) > 0; ask.Start == nil {
+		return nil
+	}
+	return s.addMove(x.next, definitions.Begin, added, start)
+}
+
+// widens reports whether new filters may match more records of a stream than the old ones.
+func widens(old, next []string, st *cluster.Stream) bool {
+	return !env.CoversAll(st, old) && slices.ContainsFunc(next, func(f string) bool {
+		return env.Overlaps(st, f) && !env.CoversFilters(old, []string{f})
+	})
+}
+
+// checkMembers returns an error if the change would take a filter from a member, or give it one that it may not read.
+func (x *declaration) checkMembers(s *survey) error {
+	filters := x.next.Config.Filters
+	removes := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool { return !definitions.Subset(c.Config.Filters, filters) })
+	for _, name := range slices.Sorted(maps.Keys(s.members)) {
+		switch m := s.members[name]; {
+		case name == x.q.Member: // the client replaces it
+		case !definitions.Subset(m.Filters, filters), removes && x.who.Intent == scope.ToJoin:
+			return consume.ErrInUse(x.q, name, m.Filters)
+		case m.Denied:
+			return consume.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
+				"give it that permission, or stop it first", name, x.q.Consumer, filters)
+		}
+	}
+	for _, r := range s.reports {
+		if r.Kafka && x.who.Intent == scope.ToUpdate {
+			return consume.ErrKafka(x.q.Consumer)
+		}
+	}
+	return nil
+}
+
+// mayEnter returns an error unless the consumer may take over what has its name in a stream, such as the offsets of a
+// Kafka group.
+func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
+	name := x.q.Consumer
+	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
+		return definitions.ErrCollision(name, st.Name)
+	}
+	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.FromBackup() && !s.complete(st)
+	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
+		return consume.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
+			"`tidewire why` shows an administrator which", name, st.Name)
+	}
+	for _, r := range s.in(st) {
+		v := r.Foreign
+		if v == nil || v.Dormant && x.next.Owns(v.Definition) {
+			continue
+		}
+		if err := scope.Authorize(x.who.May, name, &v.Scope, nil); err != nil {
+			return err
+		}
+		switch changes := consume.Differences(&v.Config, &x.next.Config); {
+		case v.Dormant:
+		case x.who.Intent == scope.ToUpdate:
+			return definitions.ErrCollision(name, st.Name)
+		case v.Config.Kind != x.next.Config.Kind:
+			return consume.ErrOtherKind(name, v.Config.Kind)
+		case changes != "" && x.who.Intent == scope.ToCreate:
+			return consume.ErrWouldChange(name, changes)
+		case v.OfDoor:
+			return consume.ErrOfNATS(name, cmp.Or(changes, "its streams"))
+		case x.q.Join != wire.JoinDeclare && !sameFilters(v.Config.Filters, x.q.Config.Filters):
+			return consume.ErrOtherFilters(x.q, v.Config.Filters)
+		default:
+			x.changes = cmp.Or(x.changes, changes)
+		}
+	}
+	return nil
+}

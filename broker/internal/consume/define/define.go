@@ -1,0 +1,103 @@
+// Package define creates, changes and deletes consumer groups and queues in the catalog, since format 21.
+//
+// A change asks the leaders for what only they know, such as members and offsets (survey.go). It then proposes one command,
+// which fails if the consumer has changed meanwhile. The leaders follow the catalog by themselves, so a partition that is
+// down gets the change when it returns.
+package define
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+)
+
+// Definer implements consume.CatalogDefiner.
+type Definer struct {
+	*env.Env
+	peers     *peer.Peers
+	consumers *consume.Consumers
+
+	names     consume.Names // a member of an older client declares its consumer in all partitions at once
+	importing sync.Mutex
+	sweeping  sync.Mutex // guards used
+	used      map[uint64]lastUse
+}
+
+// New returns the Definer of a node. It starts nothing.
+func New(cs *consume.Consumers, ps *peer.Peers) *Definer {
+	d := &Definer{Env: cs.Env, peers: ps, consumers: cs}
+	peer.Handle(ps, peer.AskSurvey, d.answer)
+	return d
+}
+
+// change is a planned edit, with the question that tells when the leaders have followed it.
+type change struct {
+	definitions.Edit
+	streams []*cluster.Stream // to wait for
+	await   question
+	widens  bool
+}
+
+// apply proposes what plan returns, and waits briefly until the partitions have followed. It plans again after a
+// conflict. plan returns nil if there is nothing to do.
+func (d *Definer) apply(ctx context.Context, plan func(*cluster.State) (*change, error)) error {
+	for {
+		c, err := plan(d.Catalog.State())
+		if err == nil && c != nil {
+			err = d.propose(ctx, c)
+		}
+		if !errors.Is(err, definitions.ErrConflict) {
+			return err
+		}
+	}
+}
+
+func (d *Definer) propose(ctx context.Context, c *change) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := d.Catalog.ChangeConsumers(ctx, &definitions.Change{Edits: []definitions.Edit{c.Edit}}); err != nil {
+		return err
+	}
+	stored := time.Now()
+	c.await.Name = c.Name
+	if followed := d.survey(ctx, c.streams, c.await); c.widens && !followed.complete(c.streams...) {
+		d.Pause(consume.WidenTime - time.Since(stored))
+	}
+	return nil
+}
+
+// streamsOf returns the streams that any of the consumers reads.
+func streamsOf(state *cluster.State, all ...*definitions.Consumer) (streams []*cluster.Stream) {
+	for _, st := range state.Living() {
+		if slices.ContainsFunc(all, func(c *definitions.Consumer) bool { return c.Reads(st.ForConsumers()) }) {
+			streams = append(streams, st)
+		}
+	}
+	return streams
+}
+
+// where returns the streams for which keep returns true.
+func where(streams []*cluster.Stream, keep func(*cluster.Stream) bool) []*cluster.Stream {
+	return slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return !keep(st) })
+}
+
+func authorize(who consume.Applicant, c *definitions.Consumer) error {
+	return scope.Authorize(who.May, c.Name, consume.ScopeOf(&c.Config), nil)
+}
+
+func sameFilters(a, b []string) bool { return definitions.Subset(a, b) && definitions.Subset(b, a) }
+
+// errChanged tells the client of the admin API to find its consumer again.
+func errChanged(name string) error {
+	return consume.ErrUndecided("consumer %q was removed at the same time: repeat the call", name)
+}

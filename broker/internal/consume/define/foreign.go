@@ -1,0 +1,104 @@
+package define
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Kafka groups and NATS consumers stay out of the catalog, but share their names with its consumers.
+
+// reading returns the consumer that reads a stream under a name; nil if there is none, as before format 21.
+func reading(state *cluster.State, name string, st *cluster.Stream) *definitions.Consumer {
+	if state.Consumers == nil {
+		return nil
+	}
+	return state.Consumers.Reading(name, st.ForConsumers())
+}
+
+// Holders implements consume.Definer.
+func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
+	if !who.NameIsFree {
+		if err := d.awaitImport(ctx, q, who); err != nil {
+			return nil, err
+		}
+	}
+	state := d.Catalog.State()
+	if c := reading(state, q.Consumer, st); c != nil {
+		return append(all, c.Config), nil
+	}
+	if !st.FromBackup() || state.KafkaGroups[q.Consumer] == nil {
+		return nil, nil
+	}
+	// The restored consumer will take over the offsets of a Kafka group in all streams that it reads.
+	for _, other := range streamsOf(state, &definitions.Consumer{Config: q.Config}) {
+		all = append(all, wire.ConsumerConfig{Kind: wire.KindPositions, Filters: other.AllSubjects()})
+	}
+	return all, nil
+}
+
+// MayCapture implements consume.Definer. The catalog itself refuses to merge two of its own consumers.
+func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []string) error {
+	state, arriving, mayHideGroup := d.Catalog.State(), make(map[string]bool), false
+	for c := range state.Consumers.All {
+		if c.Reads(definitions.Stream{ID: st.ID, Subjects: added}) && !c.Reads(st.ForConsumers()) {
+			arriving[c.Name], mayHideGroup = true, mayHideGroup || state.KafkaGroups[c.Name] != nil
+		}
+	}
+	if len(arriving) == 0 {
+		return nil
+	}
+	found, complete := d.consumers.OfStream(ctx, st)
+	if i := slices.IndexFunc(found, func(c api.ConsumerState) bool { return arriving[c.Name] }); i >= 0 {
+		return definitions.ErrCapture(found[i].Name, st.Name)
+	}
+	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
+		return consume.ErrMayMerge(st)
+	}
+	return nil
+}
+
+// Leave implements consume.CatalogDefiner.
+func (d *Definer) Leave(ctx context.Context, name string, st *cluster.Stream) error {
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	return d.apply(ctx, func(state *cluster.State) (*change, error) {
+		if c := reading(state, name, st); c != nil {
+			return leave(state, c, []*cluster.Stream{st}), nil
+		}
+		return nil, nil
+	})
+}
+
+// FitKafka implements consume.CatalogDefiner.
+func (d *Definer) FitKafka(ctx context.Context, name string, st *cluster.Stream) (changed string, err error) {
+	defer d.names.Claim(name)()
+	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+		old := reading(state, name, st)
+		if old == nil {
+			return nil, errChanged(name)
+		}
+		next := old.Next()
+		next.Config.Expire = 0
+		for _, subject := range st.AllSubjects() {
+			if !env.CoversFilters(next.Config.Filters, []string{subject}) {
+				next.Config.Filters = append(slices.Clip(next.Config.Filters), subject)
+			}
+		}
+		if len(next.Config.Filters) > wire.MaxStreamSubjects {
+			return nil, consume.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
+		}
+		if changed = consume.Differences(&old.Config, &next.Config); changed == "" {
+			return nil, nil
+		}
+		return &change{Edit: state.Consumers.Edit(name, next), streams: []*cluster.Stream{st}}, nil
+	})
+	return changed, err
+}

@@ -1,0 +1,119 @@
+package define
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Partitions have copies that the catalog does not know after an upgrade to format 21, after a restore from a backup, and
+// after the catalog was recovered from an older state. Any node imports them. The leaders then bind their progress to the
+// new consumers, so no offset moves. Each step can be repeated.
+
+// strayRetry is the least time between two attempts to import copies.
+const strayRetry = 100 * time.Millisecond
+
+// tendStrays does what the partitions of this node wait for. Each look at them asks for the next attempt.
+func (d *Definer) tendStrays() {
+	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
+	defer cancel()
+	copies, newest := 0, uint64(0)
+	for a := range d.consumers.Led {
+		some, revision, _ := a.Strays()
+		copies, newest = copies+len(some), max(newest, revision)
+	}
+	if copies == 0 && newest == 0 {
+		return
+	}
+	switch {
+	case d.Catalog.Confirm(ctx) != nil:
+	case newest > d.Catalog.State().Consumers.Last:
+		d.Log.Warn("the catalog lacks changes of consumers that a partition has stored, so it may be an older copy")
+		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Skip: newest}))
+	case copies > 0:
+		d.warn(d.importCopies(ctx))
+	}
+	d.Pause(strayRetry)
+}
+
+// unsurveyed returns the streams that have not reported their copies since the upgrade.
+func unsurveyed(state *cluster.State) []*cluster.Stream {
+	if len(state.Consumers.Unsurveyed) == 0 {
+		return nil
+	}
+	return where(state.Living(), func(st *cluster.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.FromBackup() })
+}
+
+// awaitImport returns a retriable error while a stream that has been down since the upgrade may have the consumer of q.
+func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.Applicant) error {
+	if len(unsurveyed(d.Catalog.State())) == 0 {
+		return nil
+	}
+	d.warn(d.importCopies(ctx))
+	state := d.Catalog.State()
+	known := slices.ContainsFunc(state.Consumers.Named(q.Consumer), func(c *definitions.Consumer) bool {
+		return q.Config.Filters == nil || definitions.Subset(q.Config.Filters, c.Config.Filters)
+	})
+	reached := streamsOf(state, &definitions.Consumer{Config: q.Config})
+	if known || len(reached) == 0 {
+		return nil
+	}
+	for _, st := range unsurveyed(state) {
+		if limited := who.ByRules && !who.ReadsAll; limited || slices.Contains(reached, st) {
+			return consume.ErrMayExist(q.Consumer, reached[0])
+		}
+	}
+	return nil
+}
+
+// importCopies imports the copies of all partitions that answer.
+func (d *Definer) importCopies(ctx context.Context) error {
+	d.importing.Lock()
+	defer d.importing.Unlock()
+	state := d.Catalog.State()
+	s := d.survey(ctx, state.Living(), question{Strays: true})
+	copies := make(map[string][]streamCopies) // by name
+	var surveyed []uint64
+	for _, st := range state.Living() {
+		reports := s.in(st)
+		if len(reports) > 0 && state.Consumers.Unsurveyed[st.ID] {
+			surveyed = append(surveyed, st.ID)
+		}
+		here := make(map[string][]*consume.View)
+		for _, r := range reports {
+			for _, v := range r.Strays {
+				here[v.Name] = append(here[v.Name], v)
+			}
+		}
+		for name, views := range here {
+			copies[name] = append(copies[name], streamCopies{st, views})
+		}
+	}
+	names, imports := slices.Sorted(maps.Keys(copies)), state.Consumers.Imports
+	for len(names) > 0 || len(surveyed) > 0 {
+		imports++
+		c := definitions.Change{Import: imports}
+		for ; len(names) > 0 && len(c.Edits) < editsAtOnce; names = names[1:] {
+			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]])...))
+		}
+		if len(names) == 0 {
+			c.Surveyed, surveyed = surveyed, nil
+		}
+		if err := d.Catalog.ChangeConsumers(ctx, &c); err != nil {
+			return err
+		}
+		if len(c.Edits) > 0 {
+			d.Log.Info("consumers have moved into the catalog", zap.Int("names", len(c.Edits)), zap.Int("left", len(names)))
+		}
+	}
+	return nil
+}

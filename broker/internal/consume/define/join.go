@@ -1,0 +1,159 @@
+package define
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// rejoinPatience is how long a join waits for the catalog's leader, if the node's own copy admits it.
+const rejoinPatience = time.Second
+
+// Prepare implements consume.Definer. It refuses only what no newer catalog would allow.
+func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
+	p := a.Replica()
+	if err := checkPartition(p, q, who); err != nil {
+		return false, err
+	}
+	table := d.Catalog.State().Consumers
+	switch c, err := admit(table, p.Stream(), q, who); {
+	case errors.Is(err, auth.ErrDenied): // a second attempt would be audited again
+		return false, err
+	case c == nil && err == nil:
+		return false, d.peers.CheckRoom(p.Stream(), p.Number)
+	case c == nil, q.Revision > table.Last, resumes(c, q), !a.Follows(c.Name):
+		return false, nil
+	default:
+		q.ID = c.ID
+		return true, nil
+	}
+}
+
+func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant) error {
+	wants := consume.ScopeOf(&q.Config)
+	if q.Join != wire.JoinDeclare { // its settings count only if it creates the consumer
+		*wants = wants.ToLook()
+	}
+	err := p.CheckLeads()
+	if err == nil {
+		err = who.CheckShare(q.Consumer, p.Stream())
+	}
+	if err == nil {
+		err = scope.Authorize(who.May, q.Consumer, nil, wants)
+	}
+	if err == nil && p.Stream().FromBackup() {
+		err = consume.ErrRestoring(p.Stream())
+	}
+	return err
+}
+
+// Configure implements consume.Definer.
+func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) (changed string, err error) {
+	p := a.Replica()
+	if err := checkPartition(p, q, who); err != nil {
+		return "", err
+	}
+	c, err := d.admitConfirmed(ctx, a, q, who)
+	if c == nil && err == nil {
+		release := d.names.Claim(q.Consumer)
+		if c, err = admit(d.Catalog.State().Consumers, p.Stream(), q, who); c == nil && err == nil {
+			changed, err = d.declare(ctx, q, who)
+			c = d.Catalog.State().Consumers.Reading(q.Consumer, p.Stream().ForConsumers())
+		}
+		release()
+	}
+	if err == nil && c == nil {
+		err = errChanged(q.Consumer)
+	}
+	if err == nil {
+		err = a.AwaitCatalog(ctx, q.Consumer)
+	}
+	if err == nil && resumes(c, q) {
+		err = resume(a, q)
+	}
+	if err == nil {
+		q.ID = c.ID
+	}
+	return changed, err
+}
+
+// admitConfirmed is admit with the current catalog. Without a majority there, it admits what the node's copy does.
+func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
+	for _, patience := range []time.Duration{rejoinPatience, replica.ConfirmTime} {
+		confirming, cancel := context.WithTimeout(ctx, patience)
+		confirmed := d.Catalog.Confirm(confirming) == nil
+		if cancel(); confirmed {
+			a.NoteConfirmed()
+		}
+		if err := a.AwaitCatalog(ctx, q.Consumer); err != nil { // its copy may have to be imported
+			return nil, err
+		}
+		table := d.Catalog.State().Consumers
+		c, err := admit(table, a.Replica().Stream(), q, who)
+		if admitted := c != nil && q.Revision <= table.Last; admitted || confirmed {
+			return c, err
+		}
+	}
+	return nil, consume.ErrUndecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
+		"`tidewire why` shows an administrator the cause", q.Consumer)
+}
+
+// admit returns the consumer that q can join as it is. Without an error, nil means that q has to declare it.
+func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
+	reading, own := table.Reading(q.Consumer, st.ForConsumers()), table.Owner(q.Consumer, q.ID)
+	c, running := cmp.Or(own, reading), q.Join == wire.JoinAgain || q.ID != 0
+	switch {
+	case table.Deleted(q.Consumer, q.ID) && !table.Expired(q.ID, q.Config.Expire),
+		c == nil && running && q.ID == 0 && q.Config.Expire == 0:
+		return nil, consume.ErrRemoved(q.Consumer)
+	case c == nil:
+		return nil, nil
+	}
+	if err := authorize(who, c); err != nil {
+		return nil, err
+	}
+	same := sameFilters(q.Config.Filters, c.Config.Filters)
+	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
+	switch {
+	case c.Config.Kind != q.Config.Kind:
+		return nil, consume.ErrOtherKind(c.Name, c.Config.Kind)
+	case q.Join != wire.JoinDeclare && !fits:
+		return nil, consume.ErrOtherFilters(q, c.Config.Filters)
+	case reading == nil:
+		return nil, consume.ErrRemoved(c.Name)
+	case reading != c:
+		return nil, definitions.ErrCollision(c.Name, st.Name)
+	case running:
+		return c, nil
+	}
+	next := consume.Merged(q, &c.Config, who.KeptSettings(q))
+	next.Filters = c.Config.Filters
+	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
+	if !same || changes || len(c.Without) > 0 {
+		return nil, nil
+	}
+	return c, nil
+}
+
+// resumes reports whether q comes from a member of the expired consumer that c replaces.
+func resumes(c *definitions.Consumer, q *wire.Consume) bool {
+	return q.Committed > 0 && q.ID != 0 && q.ID == c.Revives && c.Revision == c.ID
+}
+
+// resume spares such a member the records that it knows to be committed.
+func resume(a *consume.Partition, q *wire.Consume) error {
+	unread, err := a.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1}) // below Committed only after a restore
+	if err != nil {
+		return err
+	}
+	return a.Resume(q.Consumer, min(q.Committed, unread))
+}

@@ -1,0 +1,228 @@
+package define
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// question is peer.AskSurvey. A node answers for the partitions of the streams that it leads, when they have followed the
+// catalog up to Stamp.
+type question struct {
+	Stamp   consume.Stamp
+	Streams []uint64 // ascending
+	Name    string   `json:",omitempty"` // empty: all consumers
+
+	Start   *wire.Start `json:",omitempty"` // resolve this
+	Details bool        `json:",omitempty"` // describe the consumer and its members
+	Filters []string    `json:",omitempty"` // with Details: may the members read these?
+	Moved   bool        `json:",omitempty"` // an operator has moved or removed the consumer
+	Idle    bool        `json:",omitempty"` // see consume.Consumers.Idle
+	Strays  bool        `json:",omitempty"` // list the copies to import, and do not wait
+}
+
+// answer is what one node says.
+type answer struct {
+	Partitions []report
+	Members    map[string]member        `json:",omitempty"` // by name
+	Idle       map[uint64]time.Duration `json:",omitempty"`
+}
+
+// report is what the leader of a partition says.
+type report struct {
+	replica.Key
+	Offset    uint64          `json:",omitempty"` // of Start
+	Err       *wire.Error     `json:",omitempty"` // why there is none
+	Kafka     bool            `json:",omitempty"` // see consume.View
+	Rejoining bool            `json:",omitempty"`
+	Foreign   *consume.View   `json:",omitempty"` // what has the name here, unless a consumer of the catalog reads the stream
+	Strays    []*consume.View `json:",omitempty"`
+}
+
+type member struct {
+	Filters []string // that it has declared
+	Denied  bool     `json:",omitempty"` // it may not read question.Filters
+}
+
+// answer answers a question.
+func (d *Definer) answer(ctx context.Context, q question) (out answer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
+	defer cancel()
+	if err := d.consumers.CatchUp(ctx, q.Stamp); err != nil {
+		return out, err
+	}
+	out.Members = make(map[string]member)
+	for a := range d.consumers.Led {
+		r := report{Key: replica.Key{Stream: a.Replica().Stream().ID, Number: a.Replica().Number}}
+		if _, asked := slices.BinarySearch(q.Streams, r.Stream); asked && d.fill(ctx, a, &q, &r, out.Members) {
+			out.Partitions = append(out.Partitions, r)
+		}
+	}
+	if q.Moved {
+		d.consumers.NoteMoved(q.Name, q.Streams, false)
+	}
+	if q.Idle {
+		out.Idle = d.consumers.Idle()
+	}
+	return out, nil
+}
+
+// fill completes the report of a partition, and returns false if the partition cannot answer.
+func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r *report, members map[string]member) (ok bool) {
+	if q.Strays {
+		r.Strays, _, ok = a.Strays()
+		return ok
+	}
+	if a.AwaitCatalog(ctx, q.Name) != nil {
+		return false
+	}
+	if q.Start != nil {
+		var err error
+		if r.Offset, err = a.Replica().Resolve(*q.Start); err != nil {
+			r.Err = d.WireError(err)
+		}
+	}
+	if v := a.View(q.Name); q.Details && v != nil {
+		if r.Kafka, r.Rejoining = v.Kafka, v.Rejoining; v.Definition == 0 || v.Dormant {
+			r.Foreign = v
+		}
+		for _, m := range v.Members {
+			if _, known := members[m.Name]; !known {
+				members[m.Name] = member{m.Filters, q.Filters != nil && !m.MayRead(q.Filters)}
+			}
+		}
+	}
+	return a.Replica().Leads()
+}
+
+// survey has the answers of all nodes.
+type survey struct {
+	reports map[replica.Key]*report
+	members map[string]member
+	idle    map[uint64]time.Duration
+	servers []raft.ServerID // that have reported a partition
+}
+
+// survey asks the leaders of some streams. It waits for an election, for up to peer.StatusTime in all. It leaves out
+// streams that are being restored.
+func (d *Definer) survey(ctx context.Context, streams []*cluster.Stream, q question) *survey {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	s := &survey{reports: make(map[replica.Key]*report), members: make(map[string]member), idle: make(map[uint64]time.Duration)}
+	state := d.Catalog.State()
+	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *cluster.Stream) bool { return !st.FromBackup() })
+	for wait := 5 * time.Millisecond; (len(streams) > 0 || q.Idle) && ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
+		q.Streams = nil
+		for _, st := range streams {
+			q.Streams = append(q.Streams, st.ID)
+		}
+		slices.Sort(q.Streams)
+		var down []uint64
+		for got := range peer.AskAll[answer](ctx, d.peers, d.peers.Everyone(state), peer.AskSurvey, q) {
+			if got.Err != nil {
+				down = append(down, got.Node)
+				continue
+			}
+			needsAll := q.Moved || q.Idle || q.Start != nil // a deposed leader may answer first, with an old offset
+			if s.add(got.From, &got.Reply); !needsAll && s.complete(streams...) {
+				break
+			}
+		}
+		if streams = where(streams, func(st *cluster.Stream) bool { return s.mayAnswer(st, down) }); len(streams) == 0 || !d.Pause(wait) {
+			break
+		}
+	}
+	return s
+}
+
+func (s *survey) add(from raft.ServerID, a *answer) {
+	for i := range a.Partitions {
+		if r := &a.Partitions[i]; s.reports[r.Key] == nil || s.reports[r.Key].Offset <= r.Offset {
+			s.reports[r.Key] = r
+		}
+	}
+	maps.Copy(s.members, a.Members)
+	for id, idle := range a.Idle {
+		if other, known := s.idle[id]; !known || idle < other {
+			s.idle[id] = idle
+		}
+	}
+	if len(a.Partitions) > 0 && !slices.Contains(s.servers, from) {
+		s.servers = append(s.servers, from)
+	}
+}
+
+// of returns the report of a partition, or nil.
+func (s *survey) of(st *cluster.Stream, partition int) *report {
+	return s.reports[replica.Key{Stream: st.ID, Number: uint32(partition)}]
+}
+
+// in returns the reports of the streams, in their order.
+func (s *survey) in(streams ...*cluster.Stream) (all []*report) {
+	for _, st := range streams {
+		for i := range st.Partitions {
+			if r := s.of(st, i); r != nil {
+				all = append(all, r)
+			}
+		}
+	}
+	return all
+}
+
+// complete reports whether all partitions of the streams have answered.
+func (s *survey) complete(streams ...*cluster.Stream) bool {
+	return !slices.ContainsFunc(streams, func(st *cluster.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
+}
+
+// mayAnswer reports whether a partition of the stream has not answered, and can elect a leader without some nodes.
+func (s *survey) mayAnswer(st *cluster.Stream, down []uint64) bool {
+	for i, p := range st.Partitions {
+		up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(down, id) })
+		if s.of(st, i) == nil && 2*len(up) > len(p.Nodes) {
+			return true
+		}
+	}
+	return false
+}
+
+// addMove adds a move in the streams to c, with the offsets that the leaders have reported. The other partitions get start.
+func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cluster.Stream, start wire.Start) error {
+	m := definitions.Move{Kind: kind, Start: start, Offsets: make(map[uint64][]int64)}
+	for _, st := range streams {
+		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
+			offset := int64(definitions.Unresolved)
+			if r := s.of(st, i); r != nil && r.Err != nil {
+				return r.Err
+			} else if r != nil {
+				offset = int64(r.Offset)
+			}
+			m.Offsets[st.ID] = append(m.Offsets[st.ID], offset)
+		}
+	}
+	if len(m.Offsets) > 0 {
+		c.Moves = append(c.Moves, m)
+	}
+	return nil
+}
+
+// addMove is survey.addMove without a survey.
+func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cluster.Stream, start wire.Start) {
+	_ = new(survey).addMove(c, kind, streams, start) // only a report can have an error
+}
+
+// pinned returns what a start means now, for a partition that resolves it later.
+func (d *Definer) pinned(start wire.Start) wire.Start {
+	if start.From == wire.FromFirst || start.From == wire.FromOffset {
+		return start
+	}
+	return wire.Start{From: wire.FromTime, Value: uint64(d.consumers.TimeOf(start))}
+}

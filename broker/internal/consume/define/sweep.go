@@ -1,0 +1,134 @@
+package define
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// lastUse is when the leader of the catalog last had to assume that a consumer was in use.
+type lastUse struct {
+	at       time.Time
+	revision uint64
+}
+
+// Run imports copies, and sweeps while this node leads the catalog, until the node stops.
+func (d *Definer) Run() {
+	for next := time.Now(); ; {
+		select {
+		case <-d.consumers.Strays:
+			d.tendStrays()
+		case <-time.After(time.Until(next)):
+			d.Sweep(time.Now())
+			next = time.Now().Add(d.Config().KeepInterval)
+		case <-d.Ctx.Done():
+			return
+		}
+	}
+}
+
+// Sweep deletes expired consumers, and the moves that all partitions have stored. Only the leader of the catalog does that.
+func (d *Definer) Sweep(now time.Time) {
+	d.sweeping.Lock()
+	defer d.sweeping.Unlock()
+	state := d.Catalog.State()
+	if state.Consumers == nil || !d.Catalog.Leads() {
+		d.used = nil
+		return
+	}
+	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
+	defer cancel()
+	if len(unsurveyed(state)) > 0 {
+		d.warn(d.importCopies(ctx))
+	}
+	var expiring []*definitions.Consumer
+	open := make(map[uint64]bool) // the streams with moves or imports
+	for c := range state.Consumers.All {
+		if c.Config.Expire != 0 {
+			expiring = append(expiring, c)
+		}
+		for _, m := range c.Moves {
+			for id := range m.Offsets {
+				open[id] = true
+			}
+		}
+	}
+	streams := where(state.Living(), func(st *cluster.Stream) bool {
+		open[st.ID] = open[st.ID] || state.Consumers.Imported[st.ID] != nil
+		return open[st.ID] || len(expiring) > 0
+	})
+	began := time.Now()
+	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
+	silent := where(streams, func(st *cluster.Stream) bool { return !s.complete(st) })
+	d.expire(ctx, state.Consumers, d.expired(expiring, s, silent, now, now.Add(time.Since(began))))
+
+	followed := make(map[uint64]uint64)
+	for _, st := range streams {
+		if open[st.ID] && s.complete(st) {
+			followed[st.ID] = state.Consumers.Last
+		}
+	}
+	if len(followed) > 0 {
+		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Followed: followed}))
+	}
+}
+
+// expired returns the consumers that had no member for as long as they say. A change, a pause and a silent partition
+// count as a use. The survey has run between the two times.
+func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*cluster.Stream, asked, answered time.Time) (all []*definitions.Consumer) {
+	used := make(map[uint64]lastUse, len(expiring))
+	for _, c := range expiring {
+		last := d.used[c.ID]
+		unknown := slices.ContainsFunc(silent, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
+		if last.revision != c.Revision || unknown || c.PausedUntil > last.at.UnixMilli() {
+			last = lastUse{answered, c.Revision}
+		}
+		if idle, had := s.idle[c.ID]; had && answered.Add(-idle).After(last.at) {
+			last.at = answered.Add(-idle)
+		}
+		if used[c.ID] = last; asked.Sub(last.at) >= c.Config.Expire {
+			all = append(all, c)
+		}
+	}
+	d.used = used
+	return all
+}
+
+// editsAtOnce is how many names one command of a sweep or an import changes.
+const editsAtOnce = 256
+
+func (d *Definer) expire(ctx context.Context, table *definitions.Table, expired []*definitions.Consumer) {
+	ids := make(map[string][]uint64)
+	for _, c := range expired {
+		ids[c.Name] = append(ids[c.Name], c.ID)
+	}
+	for names := range slices.Chunk(slices.Sorted(maps.Keys(ids)), editsAtOnce) {
+		c := definitions.Change{Expires: true}
+		for _, name := range names {
+			e := table.Edit(name)
+			e.Delete = ids[name]
+			c.Edits = append(c.Edits, e)
+		}
+		err := d.Catalog.ChangeConsumers(ctx, &c)
+		if d.warn(err); err == nil {
+			d.Log.Info("consumers have expired, and their offsets are deleted", zap.Strings("consumers", names))
+		}
+	}
+}
+
+// warn logs the error of background work, which is tried again later. Elections and conflicts are no news.
+func (d *Definer) warn(err error) {
+	expected := errors.Is(err, definitions.ErrConflict) || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrUnknownOutcome)
+	if err != nil && !expected && d.Ctx.Err() == nil {
+		d.Log.Warn("the catalog has not stored a change of consumers, and the node tries again", zap.Error(err))
+	}
+}

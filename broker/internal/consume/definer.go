@@ -1,0 +1,124 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Definer creates and changes consumers. Package define does that in the catalog. Until the cluster uses format 21,
+// package legacy does it in each partition.
+type Definer interface {
+	// Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before
+	// Partition.Join. Whichever runs last sets q.ID to the consumer that the client may join.
+	Prepare(a *Partition, q *wire.Consume, who Applicant) (ready bool, err error)
+	// Configure creates or changes the consumer, if needed. If it has tried to change one that exists, changed says how,
+	// in words. It must not be called on a loop.
+	Configure(ctx context.Context, a *Partition, q *wire.Consume, who Applicant) (changed string, err error)
+	// Declare creates or updates a consumer of these streams without joining it. It is idempotent.
+	Declare(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, who Applicant) error
+	// Holders returns the consumers that hold the name of q in a stream, also if no partition there has them.
+	Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who Applicant) ([]wire.ConsumerConfig, error)
+	// MayCapture returns an error if a stream with these added subjects would make one consumer of two.
+	MayCapture(ctx context.Context, st *cluster.Stream, added []string) error
+}
+
+// CatalogDefiner is the Definer of package define.
+type CatalogDefiner interface {
+	Definer
+	// Change seeks, pauses or removes the consumer with c.ID. After a seek, it returns the partitions that have answered.
+	Change(ctx context.Context, c *api.ConsumerChange, who Applicant) ([]api.ConsumerState, error)
+	// Leave removes a stream from the consumer that reads it under this name, if there is one.
+	Leave(ctx context.Context, name string, st *cluster.Stream) error
+	// FitKafka makes that consumer read all of the stream, and never expire. changed says in words what it has changed.
+	FitKafka(ctx context.Context, name string, st *cluster.Stream) (changed string, err error)
+}
+
+// LegacyDefiner is the Definer of package legacy.
+type LegacyDefiner interface {
+	Definer
+	// Attach returns what the definer remembers of a partition.
+	Attach() LegacyMemory
+	// Settings answers Consumers.AskSettings for the partitions that this node leads.
+	Settings(name string) []State
+}
+
+// LegacyMemory learns what happens in a partition. Its methods may be called with Partition.mu.
+type LegacyMemory interface {
+	LeaderChanged()
+	Expired(c *consumers.Consumer)
+	Moved(name string, removed bool)
+}
+
+// Definer is the gate between the two. local says that the consumer exists, and stays out of the catalog in any format.
+func (cs *Consumers) Definer(local bool) Definer {
+	if local || cs.Catalog.State().Consumers == nil {
+		return cs.Legacy
+	}
+	return cs.InCatalog
+}
+
+// Prepare is Definer.Prepare.
+func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
+	return a.definer(q.Consumer).Prepare(a, q, who)
+}
+
+// Configure is Definer.Configure.
+func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
+	return a.definer(q.Consumer).Configure(ctx, a, q, who)
+}
+
+func (a *Partition) definer(name string) Definer {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.state.Consumer(name)
+	return a.consumers.Definer(c != nil && ofDoor(a.part.Stream(), c))
+}
+
+// MayCapture is Definer.MayCapture for all subjects that a stream is to have.
+func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subjects []string) error {
+	added := slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(st.AllSubjects(), s) })
+	if len(added) == 0 {
+		return nil
+	}
+	return cs.Definer(false).MayCapture(ctx, st, added)
+}
+
+// Applicant is a client that asks to use a consumer.
+type Applicant struct {
+	ID       auth.Identity
+	May      scope.Rights
+	ByRules  bool // clients may have different rights
+	ReadsAll bool // the client may read every subject
+
+	// MayShare returns an error if the client must not use the name in a stream because of a Kafka group. It may be nil.
+	MayShare func(name string, st *cluster.Stream) error
+	// Reserve is engine.Caller.Reserve. It may be nil.
+	Reserve func(ctx context.Context, l auth.Limit, name string) (made func(), err error)
+	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
+	NameIsFree bool
+
+	Intent scope.Intent
+}
+
+// CheckShare is MayShare for several streams.
+func (who *Applicant) CheckShare(name string, streams ...*cluster.Stream) (err error) {
+	for i := 0; i < len(streams) && err == nil && who.MayShare != nil; i++ {
+		err = who.MayShare(name, streams[i])
+	}
+	return err
+}
+
+// ReserveConsumer is Reserve for a new consumer.
+func (who *Applicant) ReserveConsumer(ctx context.Context, name string) (made func(), err error) {
+	if who.Reserve == nil {
+		return func() {}, nil
+	}
+	return who.Reserve(ctx, auth.Consumers, name)
+}

@@ -1,0 +1,276 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Since format 21, the catalog defines consumer groups and queues, and the leader of each partition follows it: it creates,
+// moves and removes their progress, whether they have members or not. This file decides when, and bind.go how.
+
+// follower is how far a leader has followed the catalog. Partition.mu guards it.
+type follower struct {
+	seen      catalogView     // due is complete for it
+	due       map[string]bool // the names that may need a step
+	running   bool            // a goroutine runs follow
+	done      chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
+	confirmed bool            // see NoteConfirmed
+}
+
+// catalogView is what the catalog says about one stream. table is nil if there is nothing to follow.
+type catalogView struct {
+	table  *definitions.Table
+	stream *cluster.Stream
+}
+
+// CatalogChanged wakes FollowCatalog. It does not block.
+func (cs *Consumers) CatalogChanged() { signal(cs.catalogChanged) }
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// FollowCatalog has the partitions that this node leads follow the catalog, until the node stops.
+func (cs *Consumers) FollowCatalog() {
+	for {
+		select {
+		case <-cs.catalogChanged:
+		case <-cs.Ctx.Done():
+			return
+		}
+		for _, p := range cs.replicas.Partitions.All() {
+			a := Of(p)
+			a.mu.Lock()
+			a.followLocked()
+			a.mu.Unlock()
+		}
+	}
+}
+
+// followLocked looks at what has changed in the catalog, and begins to store that.
+func (a *Partition) followLocked() {
+	f := &a.follower
+	if a.scanLocked(); f.running || len(f.due) == 0 {
+		return
+	}
+	if len(a.stepsLocked()) > 0 {
+		f.running = a.consumers.Requests.Go(a.follow)
+	}
+}
+
+// scanLocked brings follower.due up to date.
+func (a *Partition) scanLocked() {
+	f := &a.follower
+	var now catalogView
+	if a.leads && a.open && !a.part.Gone.Load() {
+		state := a.consumers.Catalog.State()
+		if st := state.Streams[a.part.Stream().ID]; st != nil && !st.FromBackup() {
+			now = catalogView{state.Consumers, st}
+		}
+	}
+	before := f.seen
+	switch f.seen = now; {
+	case now == before:
+	case now.table == nil:
+		f.due = nil
+		f.wake()
+	case before.table != nil && before.stream == now.stream:
+		for _, name := range now.table.ChangedSince(before.table) {
+			a.lookLocked(name)
+		}
+	default:
+		st := now.stream.ForConsumers()
+		for c := range now.table.All {
+			if c.Reads(st) {
+				a.lookLocked(c.Name)
+			}
+		}
+		for name := range a.state.Names() {
+			a.lookLocked(name)
+		}
+	}
+}
+
+// lookLocked adds a name to follower.due if it needs a step.
+func (a *Partition) lookLocked(name string) {
+	if f := &a.follower; a.stepLocked(name).need != nothing {
+		if f.due == nil {
+			f.due = make(map[string]bool)
+		}
+		f.due[name] = true
+	}
+}
+
+// stepsLocked returns the steps that the partition can take now, and drops the names that need none from follower.due.
+// No earlier step may be under way.
+func (a *Partition) stepsLocked() (steps []*step) {
+	f := &a.follower
+	for _, name := range slices.Sorted(maps.Keys(f.due)) {
+		switch s := a.stepLocked(name); s.need {
+		case nothing:
+			delete(f.due, name)
+		case newerCatalog, importing:
+			signal(a.consumers.Strays)
+		default:
+			steps = append(steps, &s)
+		}
+	}
+	f.wake()
+	return steps
+}
+
+func (f *follower) wake() {
+	if f.done != nil {
+		close(f.done)
+		f.done = nil
+	}
+}
+
+// followRetry is the wait after steps that could not be taken.
+const followRetry = 250 * time.Millisecond
+
+// follow takes steps until none is left.
+func (a *Partition) follow() {
+	for {
+		a.mu.Lock()
+		a.scanLocked()
+		steps := a.stepsLocked()
+		more := len(steps) > 0 && a.consumers.Ctx.Err() == nil
+		a.follower.running = more
+		a.mu.Unlock()
+		if !more {
+			return
+		}
+		if a.take(steps) != nil {
+			a.consumers.Pause(followRetry)
+		}
+	}
+}
+
+// AwaitCatalog returns when the partition has stored what this node's catalog says about a name, or about all for "".
+// It must not be called on a loop. The error is retriable.
+func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.followLocked()
+	f, names := &a.follower, []string{name}
+	if name == "" {
+		names = slices.Collect(maps.Keys(f.due))
+	}
+	followed := a.awaitLocked(ctx, func() bool {
+		names = slices.DeleteFunc(names, func(name string) bool { return !f.due[name] })
+		return len(names) == 0
+	})
+	switch {
+	case !a.leads || !a.open || a.part.Gone.Load():
+		return a.part.NotLeader()
+	case !followed:
+		return ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
+	}
+	return nil
+}
+
+// awaitSteps lets the steps end that the partition can take. So a new consumer has its start before records are deleted.
+func (a *Partition) awaitSteps() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.followLocked()
+	a.awaitLocked(a.consumers.Ctx, func() bool { return !a.follower.running })
+}
+
+// awaitLocked releases mu until done returns true, for at most peer.StatusTime. It returns the last result of done.
+func (a *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
+	if done() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	for f := &a.follower; ctx.Err() == nil && !done(); {
+		if f.done == nil {
+			f.done = make(chan struct{})
+		}
+		woken := f.done
+		a.mu.Unlock()
+		select {
+		case <-woken:
+		case <-ctx.Done():
+		}
+		a.mu.Lock()
+	}
+	return done()
+}
+
+// NoteConfirmed notes that the node's catalog was current at some time since this leadership began. Until then, it may
+// lack all that has changed while the partition was down.
+func (a *Partition) NoteConfirmed() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.follower.confirmed = a.leads
+}
+
+// Follows reports whether a member can join a consumer without waiting for the catalog.
+func (a *Partition) Follows(name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return (a.follower.confirmed || !a.consumers.Clustered) && a.followsLocked(name)
+}
+
+func (a *Partition) followsLocked(name string) bool {
+	a.followLocked()
+	return !a.follower.due[name]
+}
+
+// Strays returns the copies of consumers that the catalog has to import. newest is the highest revision that the partition
+// has stored and the node's catalog lacks, or 0. ok is false if the partition cannot tell.
+func (a *Partition) Strays() (copies []*View, newest uint64, ok bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.followLocked()
+	for name := range a.follower.due {
+		switch a.stepLocked(name).need {
+		case importing:
+			copies = append(copies, a.viewLocked(name))
+		case newerCatalog:
+			newest = max(newest, a.state.Progress(name).Revision)
+		}
+	}
+	return copies, newest, a.follower.seen.table != nil
+}
+
+// Stamp says how new the catalog of a node was. The zero value stands for any catalog before format 21.
+type Stamp struct {
+	Index storage.Index
+	Last  uint64 // see definitions.History
+}
+
+// StampOf returns the stamp of a catalog.
+func StampOf(state *cluster.State) Stamp {
+	if state.Consumers == nil {
+		return Stamp{}
+	}
+	return Stamp{state.Index, state.Consumers.Last}
+}
+
+// CatchUp returns nil when this node knows the consumers of the catalog with that stamp.
+func (cs *Consumers) CatchUp(ctx context.Context, to Stamp) error {
+	if cs.Catalog.State().Index >= to.Index {
+		return nil
+	}
+	err := cs.Catalog.Confirm(ctx)
+	if table := cs.Catalog.State().Consumers; table == nil || table.Last < to.Last {
+		return cmp.Or(err, raft.ErrNotLeader)
+	}
+	return nil
+}

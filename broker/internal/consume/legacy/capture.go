@@ -1,0 +1,50 @@
+package legacy
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+)
+
+// MayCapture implements consume.Definer. If a stream that could change the decision does not answer for longer than an
+// election, the error is retriable.
+func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []string) error {
+	for began := time.Now(); time.Since(began) < replica.ConfirmTime && ctx.Err() == nil && d.Ctx.Err() == nil; {
+		if decided, err := d.checkCapture(ctx, st, &cluster.Stream{Subjects: added}); decided {
+			return err
+		}
+		d.Pause(time.Second / 4)
+	}
+	return consume.ErrMayMerge(st)
+}
+
+// checkCapture asks all nodes once. One partition answers for its stream.
+func (d *Definer) checkCapture(ctx context.Context, st, added *cluster.Stream) (decided bool, err error) {
+	all, silent := d.consumers.Routine(ctx)
+	here, arriving := make(map[string]bool), make(map[string]bool) // by name
+	for _, c := range all {
+		switch filters := c.Config.Filters; {
+		case c.Stream.ID == st.ID:
+			here[c.Name] = true
+		case c.Stream.Deleted == 0 && scope.Reaches(filters, added) && !scope.Reaches(filters, st):
+			arriving[c.Name] = true
+		}
+		if here[c.Name] && arriving[c.Name] {
+			return true, definitions.ErrCapture(c.Name, st.Name)
+		}
+	}
+	down := make(map[uint64]int) // partitions, by stream
+	var silentHere, silentElsewhere bool
+	for _, p := range silent {
+		if down[p.Stream.ID]++; down[p.Stream.ID] == len(p.Stream.Partitions) {
+			silentHere, silentElsewhere = silentHere || p.Stream.ID == st.ID, silentElsewhere || p.Stream.ID != st.ID
+		}
+	}
+	noneHere, noneArrives := len(here) == 0 && !silentHere, len(arriving) == 0 && !silentElsewhere
+	return noneHere || noneArrives || !silentHere && !silentElsewhere, nil
+}

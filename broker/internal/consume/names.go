@@ -1,0 +1,38 @@
+package consume
+
+import "sync"
+
+// Names lets one request at a time work on a name. The zero value is ready.
+type Names struct {
+	mu   sync.Mutex
+	held map[string]chan struct{} // each is closed when its claim ends
+}
+
+// Claim waits until no other request has the name, and keeps others from it until release. It must not be called on a loop.
+func (n *Names) Claim(name string) (release func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for other := n.held[name]; other != nil; other = n.held[name] {
+		n.mu.Unlock()
+		<-other
+		n.mu.Lock()
+	}
+	if n.held == nil {
+		n.held = make(map[string]chan struct{})
+	}
+	released := make(chan struct{})
+	n.held[name] = released
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		delete(n.held, name)
+		close(released)
+	}
+}
+
+// Claimed reports whether a request has the name.
+func (n *Names) Claimed(name string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.held[name] != nil
+}

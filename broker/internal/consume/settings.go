@@ -1,0 +1,131 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// This file has the rules about settings that both definers share.
+
+var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "a consumer group", wire.KindQueue: "a queue"}
+
+// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
+func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
+	if err := ValidSettings(q.Consumer, &q.Config); err != nil {
+		return nil, err
+	}
+	p, err := cs.replicas.Find(q.Stream, q.Partition)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return env.Overlaps(p.Stream(), f) }) {
+		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
+			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
+	}
+	return p, nil
+}
+
+// ValidSettings returns an error if the name or a subject of a consumer is not valid.
+func ValidSettings(name string, c *wire.ConsumerConfig) error {
+	if err := wire.ValidConsumerName(name); err != nil {
+		return err
+	}
+	for _, f := range c.Filters {
+		if err := wire.ValidFilter(f); err != nil {
+			return err
+		}
+	}
+	if c.DeadLetter == "" {
+		return nil
+	}
+	if err := wire.ValidSubject(c.DeadLetter); err != nil {
+		return err
+	}
+	return checkLetterLoop(c)
+}
+
+// KeptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
+func (who *Applicant) KeptSettings(q *wire.Consume) wire.SettingBits {
+	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && who.Intent == scope.ToJoin {
+		return all
+	}
+	return q.Keep
+}
+
+// WithoutSettings returns a copy of q that keeps all settings of its consumer.
+func WithoutSettings(q *wire.Consume) *wire.Consume {
+	q = new(*q)
+	q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
+	return q
+}
+
+// Merged returns the settings that an existing consumer has after a CONSUME.
+func Merged(q *wire.Consume, has *wire.ConsumerConfig, keep wire.SettingBits) wire.ConsumerConfig {
+	c := q.Config
+	if keep&wire.SettingAckWait != 0 {
+		c.AckWait = has.AckWait
+	}
+	if keep&wire.SettingMaxDeliveries != 0 {
+		c.MaxDeliveries = has.MaxDeliveries
+	}
+	if keep&wire.SettingBackoff != 0 {
+		c.Backoff = has.Backoff
+	}
+	if keep&wire.SettingDeadLetter != 0 {
+		c.DeadLetter = has.DeadLetter
+	}
+	if keep&wire.SettingExpire != 0 {
+		c.Expire = has.Expire
+	}
+	return c
+}
+
+// checkLetterLoop returns an error if a queue would get its own dead letters.
+func checkLetterLoop(c *wire.ConsumerConfig) error {
+	for _, f := range c.Filters {
+		if c.DeadLetter != "" && wire.Match(f, c.DeadLetter) {
+			return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+				"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", c.DeadLetter, f)}
+		}
+	}
+	return nil
+}
+
+// Differences names the settings that differ, with both values. It returns "" if none does.
+func Differences(from, to *wire.ConsumerConfig) string {
+	var all []string
+	note := func(differs bool, format string, was, is any) {
+		if differs {
+			all = append(all, fmt.Sprintf(format, was, is))
+		}
+	}
+	note(!slices.Equal(from.Filters, to.Filters), "the filter from %q to %q", from.Filters, to.Filters)
+	note(from.AckWait != to.AckWait, "AckWait from %v to %v", from.AckWait, to.AckWait)
+	note(from.MaxDeliveries != to.MaxDeliveries, "MaxDeliveries from %d to %d", from.MaxDeliveries, to.MaxDeliveries)
+	note(!slices.Equal(from.Backoff, to.Backoff), "Backoff from %v to %v", from.Backoff, to.Backoff)
+	note(from.DeadLetter != to.DeadLetter, "DeadLetter from %q to %q", from.DeadLetter, to.DeadLetter)
+	note(from.Expire != to.Expire, "Expire from %v to %v", from.Expire, to.Expire)
+	return strings.Join(all, ", ")
+}
+
+// CheckDeadLetters returns an error if a queue cannot get the settings next by q. has is nil for a new queue.
+func (cs *Consumers) CheckDeadLetters(q *wire.Consume, who Applicant, has, next *wire.ConsumerConfig) error {
+	dead := q.Config.DeadLetter
+	switch {
+	case next.DeadLetter != dead && who.ByRules && !env.CoversFilters(has.Filters, next.Filters):
+		// The client that chose the subject may be able to read the letters, but needed the permission only for the old filters.
+		return ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
+			"give the settings of the queue, or choose another name", q.Consumer)
+	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
+	case dead != "" && q.Join == wire.JoinDeclare && cs.Catalog.State().StreamOf(dead) == nil:
+		return &wire.Error{Code: wire.CodeNoDeadLetters, About: wire.About{Subject: dead, Consumer: q.Consumer}, Message: fmt.Sprintf(
+			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
+	}
+	return checkLetterLoop(next) // a new filter may match the subject that the queue keeps
+}

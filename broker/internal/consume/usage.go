@@ -1,0 +1,60 @@
+package consume
+
+import (
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// lastUses remembers when consumers with an expiry last had a member at this node, also in partitions that are gone.
+type lastUses struct {
+	mu sync.Mutex // taken after Partition.mu
+	at map[namedID]time.Time
+}
+
+type namedID struct {
+	name string
+	id   uint64 // in the catalog
+}
+
+func (u *lastUses) note(c *consumers.Consumer, at time.Time) {
+	if c.Definition == 0 || c.Config.Expire == 0 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.at == nil {
+		u.at = make(map[namedID]time.Time)
+	}
+	if key := (namedID{c.Name, c.Definition}); at.After(u.at[key]) {
+		u.at[key] = at
+	}
+}
+
+// Idle returns how long ago each consumer with an expiry may last have had a member at this node, by its ID in the
+// catalog. It leaves out those that never had one.
+func (cs *Consumers) Idle() map[uint64]time.Duration {
+	for a := range cs.Led {
+		a.mu.Lock()
+		for c := range a.state.All() {
+			if a.groups[c.Name] != nil {
+				cs.uses.note(c, time.Now())
+			} else if c.ID <= a.earlier.lastID { // it may have had one at the last leader
+				cs.uses.note(c, a.earlier.since)
+			}
+		}
+		a.mu.Unlock()
+	}
+	table, idle := cs.Catalog.State().Consumers, make(map[uint64]time.Duration)
+	cs.uses.mu.Lock()
+	defer cs.uses.mu.Unlock()
+	for key, at := range cs.uses.at {
+		if table.Deleted(key.name, key.id) {
+			delete(cs.uses.at, key)
+		} else {
+			idle[key.id] = time.Since(at)
+		}
+	}
+	return idle
+}

@@ -1,0 +1,70 @@
+package consume
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// View is what a partition has under one name, for a Definer.
+type View struct {
+	consumers.Binding
+	Name        string
+	Config      wire.ConsumerConfig
+	Scope       scope.Consumer
+	PausedUntil int64 `json:",omitempty"` // 0 unless it is paused now
+	Since       int64 `json:",omitempty"`
+	OfDoor      bool  `json:",omitempty"`
+	Kafka       bool  `json:",omitempty"` // only Kafka clients use it
+	Rejoining   bool  `json:",omitempty"` // the members of the last leader may be on their way
+	Live        bool  `json:",omitempty"` // it has Members
+
+	Members []*Member `json:"-"`
+}
+
+// View returns what the partition has under a name, also if it is dormant; nil if it has nothing.
+func (a *Partition) View(name string) *View {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.viewLocked(name)
+}
+
+// Has reports whether View would return a consumer.
+func (a *Partition) Has(name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.Progress(name) != nil
+}
+
+func (a *Partition) viewLocked(name string) *View {
+	st, c := a.part.Stream(), a.state.Progress(name)
+	if c == nil {
+		return nil
+	}
+	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *storedScope(st, c), PausedUntil: pausedUntil(st, c),
+		Since: c.Since, OfDoor: ofDoor(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
+	if g := a.groups[name]; g != nil {
+		v.Members, v.Live = slices.Clone(g.members), len(g.members) > 0
+	}
+	return v
+}
+
+func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
+	return c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
+}
+
+// Replica returns the partition itself.
+func (a *Partition) Replica() *replica.Partition { return a.part }
+
+// Led yields the partitions that this node leads.
+func (cs *Consumers) Led(yield func(*Partition) bool) {
+	for _, p := range cs.replicas.Partitions.All() {
+		if !p.Gone.Load() && p.Raft.IsLeader() && !yield(Of(p)) {
+			return
+		}
+	}
+}

@@ -1,0 +1,234 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// SeekConsumer implements adminv1.ConsumerServiceServer. It moves nothing if the place does not exist in a partition.
+func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
+	start, err := startOf(r)
+	if err != nil {
+		return nil, err
+	}
+	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	if err == nil {
+		err = s.allAnswer(ctx, n.local())
+	}
+	if err != nil {
+		return nil, err
+	}
+	catalog, change := s.node.State(), api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
+	if st := catalog.Stream(r.Stream); r.Stream != "" {
+		if n = n.in(st); st != nil {
+			change.Streams = []uint64{st.ID}
+		}
+	}
+	if change.IsLocal() {
+		if err := s.choosePartition(ctx, n, r); err != nil {
+			return nil, err
+		}
+	} else if n.empty() {
+		return nil, errNotRead
+	}
+	if local := n.local(); !r.ValidateOnly && !local.empty() {
+		if _, err := changeAll(ctx, all, change, local.states); err != nil {
+			return nil, err
+		}
+	}
+	change.Check = r.ValidateOnly
+	moved, err := n.change(ctx, all, change)
+	if err != nil {
+		return nil, err
+	}
+	silent := n.notAmong(moved, catalog, r.Stream)
+	if r.ValidateOnly && !r.PartialPreview && len(silent) > 0 { // the caller would take the preview for complete
+		return nil, errSilent("nothing was changed, because these partitions do not answer", silent, s.sees(ctx))
+	}
+	out := &adminv1.SeekConsumerResponse{Unanswered: unanswered(silent, s.sees(ctx))}
+	for i := range moved {
+		out.Seeks = append(out.Seeks, seekOf(&moved[i]))
+	}
+	return out, nil
+}
+
+var errNotRead = badField("stream", "the consumer does not read this stream or partition, or no member has joined it yet")
+
+// choosePartition reduces n to the one partition of a seek. Its leader takes the seek without the catalog.
+func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekConsumerRequest) error {
+	if r.Partition != nil {
+		if r.Stream == "" {
+			return badField("partition", "needs a stream")
+		}
+		n.states = slices.DeleteFunc(n.states, func(c api.ConsumerState) bool { return c.Partition != *r.Partition })
+		n.silent = slices.DeleteFunc(n.silent, func(p api.SilentPartition) bool { return p.Partition != *r.Partition })
+	}
+	if err := s.allAnswer(ctx, n); err != nil {
+		return err
+	}
+	switch n.defined = nil; {
+	case n.empty():
+		return errNotRead
+	case r.Partition == nil && len(n.states) > 1:
+		return badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(n.states))
+	case r.GetOffset() > n.states[0].High: // another node's refusal would come without its code
+		return &wire.Error{Code: wire.CodeOffsetRange, Value: n.states[0].High, About: wire.About{Detail: wire.DetailBeyondEnd},
+			Message: fmt.Sprintf("offset %d is above the high watermark %d", r.GetOffset(), n.states[0].High)}
+	}
+	return nil
+}
+
+// notAmong returns the partitions of the catalog's consumers that have no state, in one stream or in all for "".
+func (n *named) notAmong(states []api.ConsumerState, catalog *cluster.State, stream string) (silent []api.SilentPartition) {
+	has := make(map[wire.PartitionRef]bool)
+	for i := range states {
+		has[wire.PartitionRef{Stream: states[i].Stream.ID, Partition: states[i].Partition}] = true
+	}
+	for _, st := range catalog.Living() {
+		if n.definedIn(st) == nil || stream != "" && st.Name != stream {
+			continue
+		}
+		for i := range uint32(len(st.Partitions)) {
+			if !has[wire.PartitionRef{Stream: st.ID, Partition: i}] {
+				silent = append(silent, api.SilentPartition{Stream: st, Partition: i})
+			}
+		}
+	}
+	return silent
+}
+
+// change changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.
+func (n *named) change(ctx context.Context, all Consumers, change api.ConsumerChange) (changed []api.ConsumerState, err error) {
+	if n.hasReaders() && change.PauseUntil == nil {
+		return nil, errGroupInUse(n.name)
+	}
+	if local := n.local(); !local.empty() {
+		changed, err = changeAll(ctx, all, change, local.states)
+	}
+	for i := 0; i < len(n.defined) && err == nil; i++ {
+		var more []api.ConsumerState
+		change.ID = n.defined[i].ID
+		more, err = all.ChangeConsumer(ctx, change)
+		changed = append(changed, more...)
+	}
+	slices.SortFunc(changed, byPartition)
+	return changed, err
+}
+
+// changeAll changes a consumer in the partitions of found, for which the caller is authorized.
+func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, found []api.ConsumerState) ([]api.ConsumerState, error) {
+	partitions := len(found)
+	for _, c := range found {
+		if !slices.Contains(change.Streams, c.Stream.ID) {
+			change.Streams = append(change.Streams, c.Stream.ID)
+		}
+		if !slices.ContainsFunc(change.Authorized, c.Scope().Equal) {
+			change.Authorized = append(change.Authorized, c.Scope())
+		}
+	}
+	changed, err := all.ChangeConsumer(ctx, change)
+	slices.SortFunc(changed, byPartition)
+	switch {
+	case len(changed) >= partitions: // a node that does not answer leads none of them
+		return changed, nil
+	case err == nil:
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has changed its leader, or another client has changed the consumer"}
+	}
+	if change.Check || errors.Is(err, auth.ErrDenied) {
+		return nil, err
+	}
+	return nil, fmt.Errorf("%d of %d partitions have confirmed the change; repeat the call: %w", len(changed), partitions, err)
+}
+
+func errGroupInUse(name string) error {
+	return &failure{explain.GroupInUse, "GROUP_IN_USE", codes.FailedPrecondition, "",
+		"Kafka clients are members of the group " + name + ", and their next commit would undo the change"}
+}
+
+func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
+	switch to := r.To.(type) {
+	case *adminv1.SeekConsumerRequest_First:
+		return wire.Start{From: wire.FromFirst}, nil
+	case *adminv1.SeekConsumerRequest_Next:
+		return wire.Start{From: wire.FromNext}, nil
+	case *adminv1.SeekConsumerRequest_Offset:
+		return wire.Start{From: wire.FromOffset, Value: to.Offset}, nil
+	case *adminv1.SeekConsumerRequest_Time:
+		if err := to.Time.CheckValid(); err != nil {
+			return wire.Start{}, badField("time", "%v", err)
+		}
+		return wire.Start{From: wire.FromTime, Value: uint64(max(0, to.Time.AsTime().UnixMilli()))}, nil
+	}
+	return wire.Start{}, badField("to", "give first, next, offset or time")
+}
+
+// seekOf says what moving a consumer repeats and skips.
+func seekOf(c *api.ConsumerState) *adminv1.Seek {
+	from := max(c.Floor, c.Start) // retention may have removed the records at the position
+	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
+	if m := c.Moved; m != nil {
+		out.Repeated, out.Skipped, out.AtMost = m.Repeated, m.Skipped, m.AtMost
+		return out
+	}
+	// An older node does not count, and forgets what is finished above the position.
+	out.Repeated, out.Skipped = from-min(from, c.To)+c.Above, c.To-min(from, c.To)
+	out.AtMost = out.Repeated+out.Skipped > 0
+	return out
+}
+
+// DeleteConsumer implements adminv1.ConsumerServiceServer.
+func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRequest) (*adminv1.DeleteConsumerResponse, error) {
+	all, n, err := s.find(ctx, r.Consumer, "", toChange)
+	if err == nil {
+		err = s.allAnswer(ctx, n.local())
+	}
+	if err == nil {
+		_, err = n.change(ctx, all, api.ConsumerChange{Name: r.Consumer, Remove: true})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return new(adminv1.DeleteConsumerResponse), nil
+}
+
+// DeleteStreamConsumer implements adminv1.ConsumerServiceServer. It is a method of its own, because an older node would
+// ignore a new field of DeleteConsumer, and remove the consumer from all streams.
+func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStreamConsumerRequest) (*adminv1.DeleteStreamConsumerResponse, error) {
+	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	if err != nil {
+		return nil, err
+	}
+	change, st := api.ConsumerChange{Name: r.Consumer, Remove: true}, s.node.State().Stream(r.Stream)
+	switch i := slices.IndexFunc(n.defined, func(c *definitions.Consumer) bool { return c.ID == r.Id }); {
+	case r.Id != 0 && r.Stream != "":
+		return nil, badField("id", "excludes stream")
+	case r.Id != 0 && i < 0:
+		return nil, s.notFound(ctx, fmt.Sprintf("%s with the id %d", r.Consumer, r.Id), "", nil)
+	case r.Id != 0:
+		n = n.only(n.defined[i])
+	case n.in(st).empty():
+		return nil, badField("stream", "no partition of this stream that answers has the consumer")
+	default:
+		n, change.Streams = n.in(st), []uint64{st.ID}
+	}
+	if err := s.allAnswer(ctx, n.local()); err != nil {
+		return nil, err
+	}
+	if _, err := n.change(ctx, all, change); err != nil {
+		return nil, err
+	}
+	return new(adminv1.DeleteStreamConsumerResponse), nil
+}

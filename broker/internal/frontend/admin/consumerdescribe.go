@@ -1,0 +1,132 @@
+package admin
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// describe makes one message of the consumers, with or without their partitions.
+func (n *named) describe(partitions bool) *adminv1.Consumer {
+	states, first := n.states, n.config()
+	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
+	if first.Kind == wire.KindQueue {
+		c.Kind = "queue"
+		c.Queue = &adminv1.QueueSettings{AckWait: durationpb.New(cmp.Or(first.AckWait, defaultAckWait)), MaxDeliveries: first.MaxDeliveries, DeadLetter: first.DeadLetter}
+		for _, wait := range first.Backoff {
+			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
+		}
+	}
+	if first.Expire > 0 {
+		c.Expire = durationpb.New(first.Expire)
+	}
+	for _, p := range n.missing() {
+		if c.UnknownPartitions++; n.definedIn(p.Stream) != nil {
+			c.Streams = append(c.Streams, p.Stream.Name)
+		}
+	}
+	for _, d := range n.defined {
+		if c.Filters = withFilters(c.Filters, d.Config.Filters); d.PausedUntil > time.Now().UnixMilli() {
+			c.PausedUntil = timestamppb.New(time.UnixMilli(d.PausedUntil))
+		}
+		c.ImportNote = cmp.Or(c.ImportNote, d.Differed)
+	}
+	if len(n.defined) == 1 && len(n.local().states) == 0 {
+		c.Id = n.defined[0].ID
+	}
+	members := make(map[string]struct{})
+	for i := range states {
+		st := &states[i]
+		for _, m := range st.Members {
+			members[m] = struct{}{}
+		}
+		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(first, &st.Config)
+		c.Filters = withFilters(c.Filters, st.Config.Filters) // programs may have used the same name for different streams
+		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
+		if !st.Counted {
+			lag.Records = st.Unfinished()
+			lag.AtMost = lag.Records > 0
+		}
+		if st.Oldest != 0 && lag.Records > 0 {
+			lag.Oldest = timestamppb.New(time.UnixMilli(st.Oldest))
+		}
+		c.Lag.Records += lag.Records
+		c.Lag.AtMost = c.Lag.AtMost || lag.AtMost
+		c.Lag.Bytes += lag.Bytes
+		if lag.Oldest != nil && (c.Lag.Oldest == nil || lag.Oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
+			c.Lag.Oldest = lag.Oldest
+		}
+		c.Speed += st.Speed
+		c.Lost += st.Lost
+		c.Full = c.Full || st.Full
+		c.Streams = append(c.Streams, st.Stream.Name)
+		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
+			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
+			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
+			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining, Halted: st.Halted,
+			MembersPaused: st.Stalled == api.MembersPaused, Speed: st.Speed}
+		if st.Delayed > 0 {
+			one.Delayed, one.NextDue = st.Delayed, timestamppb.New(time.UnixMilli(st.NextDue))
+			if c.Delayed += st.Delayed; c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
+				c.NextDue = one.NextDue
+			}
+			one.LongestDelay = durationpb.New(time.Duration(st.LongestDelay) * time.Millisecond)
+			c.LongestDelay = durationpb.New(max(c.LongestDelay.AsDuration(), one.LongestDelay.AsDuration()))
+		}
+		if st.OldestDelay > 0 {
+			one.OldestDelay = durationpb.New(time.Duration(st.OldestDelay) * time.Millisecond)
+		}
+		if st.PausedUntil != 0 {
+			one.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
+			c.PausedUntil = one.PausedUntil
+		}
+		if st.SinceLost != nil {
+			one.SinceLost = durationpb.New(*st.SinceLost)
+		}
+		if r := st.OldestRecord; r != nil && partitions {
+			one.Oldest = &adminv1.UnfinishedRecord{Offset: r.Offset, Subject: r.Subject, Key: r.Key, Failures: r.Failures,
+				LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"), Rejected: r.Rejected}
+		}
+		if st.Stalled > 0 {
+			one.Stalled = durationpb.New(st.Stalled)
+		}
+		if lag.Records > 0 {
+			one.Idle, one.PositionIdle = durationpb.New(st.Idle), durationpb.New(st.PositionIdle)
+			if c.MostIdle == nil || st.Idle > c.MostIdle.Idle.AsDuration() {
+				c.MostIdle = one
+			}
+		}
+		if partitions {
+			c.PartitionStates = append(c.PartitionStates, one)
+		}
+	}
+	slices.Sort(c.Streams)
+	c.Members, c.Streams = slices.Sorted(maps.Keys(members)), slices.Compact(c.Streams)
+	return c
+}
+
+func withFilters(all, more []string) []string {
+	for _, f := range more {
+		if !slices.Contains(all, f) {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+func sameSettings(a, b *wire.ConsumerConfig) bool {
+	return cmp.Or(a.AckWait, defaultAckWait) == cmp.Or(b.AckWait, defaultAckWait) && a.MaxDeliveries == b.MaxDeliveries &&
+		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
+}
+
+// defaultAckWait is the value that 0 stands for.
+const defaultAckWait = 30 * time.Second

@@ -1,0 +1,160 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// purpose is why a caller asks for a consumer.
+type purpose int
+
+const (
+	toLook purpose = iota
+	toChange
+)
+
+// of returns the part of a consumer's scope for which the caller needs permissions.
+func (why purpose) of(has scope.Consumer) *scope.Consumer {
+	if why == toLook {
+		return new(has.ToLook())
+	}
+	return &has
+}
+
+// find returns the consumers with a name that the caller may use. stream is the one that the request names, if any; see
+// notFound.
+func (s *Server) find(ctx context.Context, name, stream string, why purpose) (all Consumers, n *named, err error) {
+	if all, err = s.node.Consumers(); err != nil {
+		return nil, nil, err
+	}
+	if err := wire.ValidConsumerName(name); err != nil {
+		return nil, nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
+	}
+	unconfirmed := s.node.Confirm(ctx)
+	n = &named{name: name}
+	n.states, n.silent = all.Consumers(ctx, name)
+	catalog, may := s.node.State(), s.rightsOf(calls.Caller(ctx))
+	if defined := catalog.Consumers != nil && catalog.Consumers.Named(name) != nil; n.empty() && !defined {
+		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
+	}
+	if n.defined, n.states = usable(catalog, name, n.states, may, why); n.empty() { // the error names no subject, because the caller may not know of the stream
+		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: scope.SeeConsumer, Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
+		if why == toChange {
+			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the permission publish on all that it writes"
+		}
+		denied.Advice += ", which an administrator can give with `tidewire acl allow`"
+		return nil, nil, denied
+	}
+	slices.SortFunc(n.states, byPartition)
+	looksComplete, changesCatalog := len(n.missing()) == 0, why == toChange && len(n.defined) > 0
+	if unconfirmed != nil && (looksComplete || changesCatalog) {
+		return nil, nil, unconfirmed
+	}
+	return all, n, nil
+}
+
+// findOne is find for a change of exactly one consumer. stream may be empty if only one consumer has the name. All
+// partitions of a local consumer must answer.
+func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *named, error) {
+	if err := s.node.DeclaresConsumers(); err != nil {
+		return nil, nil, err
+	}
+	all, n, err := s.find(ctx, name, stream, toChange)
+	if err != nil {
+		return nil, nil, err
+	}
+	each := slices.DeleteFunc(n.each(), func(one *named) bool { return stream != "" && one.in(s.node.State().Stream(stream)).empty() })
+	switch streams := prose.SomeNames(n.describe(false).Streams); {
+	case len(each) == 0:
+		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
+	case len(each) > 1:
+		return nil, nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
+	}
+	return all, each[0], s.allAnswer(ctx, each[0].local())
+}
+
+// notFound returns the error for a consumer that no partition has reported. It is retriable if a silent partition may
+// have the consumer. If stream is not empty, only its partitions count.
+func (s *Server) notFound(ctx context.Context, name, stream string, silent []api.SilentPartition) error {
+	sees := s.sees(ctx)
+	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return stream != "" && p.Stream.Name != stream && sees(p.Stream) })
+	return cmp.Or[error](errSilent("consumer "+name+" may be in partitions that do not answer", silent, sees),
+		&failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", "there is no consumer " + name})
+}
+
+func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
+	return func(action auth.Action, resource string, subjects ...string) error {
+		return s.node.Authorize(id, action, resource, subjects...)
+	}
+}
+
+// usable returns the consumers of the catalog with a name that a client may use. From states, it removes the streams in
+// which the client may not use the consumer in every partition.
+func usable(catalog *cluster.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
+	defined []*definitions.Consumer, _ []api.ConsumerState) {
+	answers := make(map[string]bool) // by scope, so that a refusal is audited once
+	allowed := func(has scope.Consumer) bool {
+		key := fmt.Sprintf("%q", *why.of(has))
+		if _, asked := answers[key]; !asked {
+			answers[key] = scope.Authorize(may, name, why.of(has), nil) == nil
+		}
+		return answers[key]
+	}
+	if catalog.Consumers != nil {
+		defined = slices.DeleteFunc(slices.Clone(catalog.Consumers.Named(name)), func(c *definitions.Consumer) bool {
+			return !allowed(scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter})
+		})
+	}
+	closed := make(map[uint64]bool) // by stream
+	for i := range states {
+		if !allowed(states[i].Scope()) {
+			closed[states[i].Stream.ID] = true
+		}
+	}
+	return defined, slices.DeleteFunc(states, func(c api.ConsumerState) bool { return closed[c.Stream.ID] })
+}
+
+// allAnswer returns an error if partitions may have the consumer, but do not answer.
+func (s *Server) allAnswer(ctx context.Context, n *named) error {
+	return errSilent("nothing was changed, because these partitions do not answer", n.missing(), s.sees(ctx))
+}
+
+// errSilent returns a retriable error that names the silent partitions that the caller may see, or nil if there are none.
+func errSilent(text string, silent []api.SilentPartition, sees func(*cluster.Stream) bool) error {
+	var missing []string
+	for _, p := range silent {
+		name := "one of a stream that you may not see"
+		if sees(p.Stream) {
+			name = fmt.Sprintf("%s/%d", p.Stream.Name, p.Partition)
+		}
+		missing = append(missing, name)
+	}
+	if missing = slices.Compact(missing); len(missing) == 0 {
+		return nil
+	}
+	const most = 5
+	more := ""
+	if len(missing) > most {
+		more = fmt.Sprintf(" and %d more", len(missing)-most)
+		missing = missing[:most]
+	}
+	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		Message: text + ": " + strings.Join(missing, ", ") + more}
+}

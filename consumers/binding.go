@@ -1,0 +1,83 @@
+package consumers
+
+import (
+	"encoding/binary"
+	"iter"
+	"maps"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Binding ties progress to a consumer of the catalog. The partition keeps the settings of that revision, under which the
+// progress was made, and only Commands.Bind changes them.
+type Binding struct {
+	Definition uint64 // the consumer's ID in the catalog; 0: the partition defines the consumer by itself
+	Revision   uint64
+	Dormant    bool // its filters do not reach the stream at present, so only State.Progress returns it
+}
+
+// Bind is the command that makes a partition follow the catalog.
+type Bind struct {
+	Binding
+	Name        string
+	Config      wire.ConsumerConfig
+	PausedUntil int64
+	Fresh       bool   // forget the progress under this name
+	Offset      uint64 // the floor, if there is no progress
+}
+
+// Bind adds b. It does nothing to a consumer with a Note.
+func (c *Commands) Bind(b *Bind) {
+	c.numbers(opBind, b.Offset, uint64(b.PausedUntil))
+	c.b = appendBinding(appendConfig(appendString(appendBool(c.b, b.Fresh), b.Name), &b.Config), b.Binding)
+}
+
+func (s *State) bind(d *decoder) {
+	b := Bind{Offset: d.number(), PausedUntil: int64(d.number()), Fresh: d.bool(), Name: d.string(), Config: d.config(),
+		Binding: d.binding()}
+	c := s.byName[b.Name]
+	switch {
+	case d.err != nil, b.Definition == 0, c != nil && c.Note != "":
+		return
+	case c == nil:
+	case b.Fresh:
+		s.drop(c)
+	case c.Config.Kind != b.Config.Kind: // only the floor means the same for both
+		s.drop(c)
+		b.Offset = c.Floor
+	}
+	if c = s.byName[b.Name]; c == nil {
+		c = &Consumer{Name: b.Name, Floor: b.Offset, Binding: b.Binding}
+		s.add(c)
+	}
+	c.setConfig(b.Config)
+	c.Binding, c.PausedUntil, c.Since = b.Binding, b.PausedUntil, 0
+}
+
+// Progress is Consumer, but also returns a dormant one.
+func (s *State) Progress(name string) *Consumer { return s.byName[name] }
+
+// Names yields the names for which Progress returns a consumer.
+func (s *State) Names() iter.Seq[string] { return maps.Keys(s.byName) }
+
+// UsedLocally reports whether there ever was a consumer that the catalog did not define.
+func (s *State) UsedLocally() bool { return s.last%idGap > s.bound }
+
+func appendBinding(b []byte, v Binding) []byte {
+	return appendBool(binary.AppendUvarint(binary.AppendUvarint(b, v.Definition), v.Revision), v.Dormant)
+}
+
+func (d *decoder) binding() Binding {
+	b := Binding{Definition: d.number(), Revision: d.number(), Dormant: d.bool()}
+	if b.Definition == 0 && b != (Binding{}) {
+		d.fail("revision %d without a definition", b.Revision)
+	}
+	return b
+}
+
+func appendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}

@@ -1,0 +1,209 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The limits of a Table. The snapshot of the catalog is one message of at most 64 MiB.
+const (
+	MaxConsumers = 100_000
+	MaxBytes     = 32 << 20
+)
+
+// mostRemoved bounds History.Removed. A member of an earlier one takes its consumer for expired.
+const mostRemoved = 1024
+
+// ErrConflict means that another change came first. The caller plans its own again.
+var ErrConflict = errors.New("the consumer was changed at the same time")
+
+var errNull = errors.New("a consumer is null")
+
+// Change is a command of the catalog. It applies completely or not at all, and a repetition does no harm.
+type Change struct {
+	Edits []Edit `json:"edits,omitempty"`
+
+	Expires bool `json:"expires,omitempty"` // the consumers that Edits delete have expired
+
+	// Import is History.Imports after this change, if the new consumers of Edits come from copies.
+	Import   uint64   `json:"import,omitempty"`
+	Surveyed []uint64 `json:"surveyed,omitempty"`
+
+	// Followed has, by stream, the number of a change that all its partitions have stored.
+	Followed map[uint64]uint64 `json:"followed,omitempty"`
+
+	// Skip is the number of a change that a partition has stored. If it is above Last, the catalog has lost changes.
+	Skip uint64 `json:"skip,omitempty"`
+}
+
+// Edit changes the consumers of one name.
+type Edit struct {
+	Name   string      `json:"name"`
+	Seen   []uint64    `json:"seen,omitempty"` // the revisions that they must have
+	Put    []*Consumer `json:"put,omitempty"`  // each ID or Revision that is 0 becomes the number of the change
+	Delete []uint64    `json:"delete,omitempty"`
+}
+
+// Edit returns an Edit that applies only while the name has the consumers that it has in t.
+func (t *Table) Edit(name string, put ...*Consumer) Edit {
+	e := Edit{Name: name, Put: put}
+	for _, c := range t.Named(name) {
+		e.Seen = append(e.Seen, c.Revision)
+	}
+	return e
+}
+
+// Streams are the streams of the catalog.
+type Streams struct {
+	Living   iter.Seq[Stream] // in the same order on all nodes
+	Complete iter.Seq[Stream] // all that are not being restored, including deleted ones
+}
+
+// Apply returns the table after a change. Errors: ErrConflict; *wire.Error.
+func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
+	next := new(*t)
+	if c.Import != 0 && c.Import != t.Imports+1 {
+		return nil, ErrConflict
+	}
+	for _, e := range c.Edits {
+		if err := next.edit(t, e, c.Expires, streams.Living); err != nil {
+			return nil, err
+		}
+	}
+	if c.Import != 0 { // consumers that exist are never refused
+		next.noteImport(t, c, streams.Complete)
+	} else if err := next.checkGrowth(t); err != nil {
+		return nil, err
+	}
+	if len(c.Followed) > 0 {
+		next = next.followed(c.Followed)
+	}
+	if c.Skip > next.Last {
+		next = next.Skip()
+	}
+	return next, nil
+}
+
+func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream]) error {
+	if !slices.Equal(e.Seen, t.Edit(e.Name).Seen) {
+		return ErrConflict
+	}
+	var named []*Consumer
+	for _, put := range e.Put {
+		if put == nil {
+			return errNull
+		}
+		t.Last++
+		c := *put
+		c.ID, c.Revision, c.Name, c.Moves = cmp.Or(c.ID, t.Last), t.Last, e.Name, slices.Clone(c.Moves)
+		for i := range c.Moves {
+			c.Moves[i].Revision = cmp.Or(c.Moves[i].Revision, t.Last)
+		}
+		named = append(named, &c)
+	}
+	for _, old := range t.Named(e.Name) {
+		switch {
+		case slices.Contains(e.Delete, old.ID):
+			if t.Last++; old.Config.Expire != 0 && !expires {
+				t.Removed = append(slices.Clone(t.Removed[max(0, len(t.Removed)+1-mostRemoved):]), old.ID)
+			}
+		case !slices.ContainsFunc(named, func(c *Consumer) bool { return c.Owns(old.ID) }):
+			named = append(named, old)
+		}
+	}
+	slices.SortFunc(named, byID)
+	if t.put(base, e.Name, named); len(named) < 2 {
+		return nil
+	}
+	for st := range living {
+		if collide(named, st) {
+			return ErrCollision(e.Name, st.Name)
+		}
+	}
+	return nil
+}
+
+// ErrCollision returns the error for filters that reach the stream of another consumer with the same name.
+func ErrCollision(name, stream string) error {
+	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(
+		"stream %q has another consumer %q, and the two would become one: choose another name", stream, name)}
+}
+
+func collide(named []*Consumer, st Stream) bool {
+	reads := func(c *Consumer) bool { return c.Reads(st) }
+	first := slices.IndexFunc(named, reads)
+	return first >= 0 && slices.ContainsFunc(named[first+1:], reads)
+}
+
+// Admits returns an error if two consumers with one name would read a stream.
+func (t *Table) Admits(st Stream) error {
+	var names []string
+	for _, s := range t.shards {
+		for name, named := range s.content() {
+			if len(named) > 1 && collide(named, st) {
+				names = append(names, name)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return ErrCapture(slices.Min(names), st.Name)
+}
+
+// ErrCapture returns the error for a stream with subjects of two consumers that have the same name.
+func ErrCapture(name, stream string) error {
+	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(
+		"two consumers have the name %q, and both would read stream %q, so the two would become one: "+
+			"give their subjects to different streams, or remove one of them", name, stream)}
+}
+
+// CheckRoom returns an error if the table takes no further consumer.
+func (t *Table) CheckRoom() error {
+	return (&Table{count: t.count + 1, bytes: t.bytes + 1}).checkGrowth(t)
+}
+
+func (t *Table) checkGrowth(before *Table) error {
+	const advice = "remove some with `tidewire consumer rm`, or give them an expiry"
+	switch {
+	case t.count > max(MaxConsumers, before.count):
+		return &wire.Error{Code: wire.CodeLimit, Value: MaxConsumers, Message: fmt.Sprintf(
+			"the cluster has reached its limit of %d consumer groups and queues: %s", MaxConsumers, advice)}
+	case t.bytes > max(MaxBytes, before.bytes):
+		return &wire.Error{Code: wire.CodeLimit, Value: MaxBytes, Message: fmt.Sprintf(
+			"the settings of all consumer groups and queues have reached their limit of %d MiB: %s", MaxBytes>>20, advice)}
+	}
+	return nil
+}
+
+func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
+	t.Imports, t.Unsurveyed, t.Imported = c.Import, maps.Clone(t.Unsurveyed), make(map[uint64]map[string]uint64)
+	for _, id := range c.Surveyed {
+		delete(t.Unsurveyed, id)
+	}
+	for st := range streams {
+		ids := make(map[string]uint64)
+		maps.Copy(ids, base.Imported[st.ID])
+		for _, e := range c.Edits {
+			if made := t.Reading(e.Name, st); made != nil && made.ID > base.Last && ids[e.Name] == 0 {
+				ids[e.Name] = made.ID
+			}
+		}
+		if len(ids) > 0 {
+			t.Imported[st.ID] = ids
+		}
+	}
+}
+
+// Skip returns the table of a catalog that may have lost changes. It never uses their numbers.
+func (t *Table) Skip() *Table {
+	next := new(*t)
+	next.Skipped, next.Last = append(slices.Clip(t.Skipped), t.Last), t.Last+skipMargin
+	return next
+}

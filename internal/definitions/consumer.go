@@ -1,0 +1,101 @@
+// Package definitions is the part of the catalog that defines consumer groups and queues. It uses no goroutine, disk,
+// network or clock. The catalog stores its types as JSON, since format 21.
+//
+// One counter numbers all changes. A consumer's ID is the number of the change that created it, and its Revision that of
+// its last change. A partition stores both with the consumer's progress. So its leader can always tell what it has missed,
+// and whether its own copy of the catalog is behind.
+package definitions
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Consumer defines a consumer group or a queue. A published Consumer never changes.
+type Consumer struct {
+	ID          uint64              `json:"id"`
+	Revision    uint64              `json:"revision"`
+	Name        string              `json:"name"`
+	Config      wire.ConsumerConfig `json:"config"`
+	PausedUntil int64               `json:"paused_until,omitempty"` // Unix ms
+
+	// Moves are the start and the seeks that some partitions may not have stored yet, oldest first. A partition without
+	// progress and without a move begins at its first record.
+	Moves []Move `json:"moves,omitempty"`
+
+	Without  []uint64 `json:"without,omitempty"`  // streams that it does not read, although its filters reach them
+	Merged   []uint64 `json:"merged,omitempty"`   // consumers with its name whose progress it has taken over
+	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
+	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
+}
+
+// Stream is what this package needs to know of a stream.
+type Stream struct {
+	ID       uint64
+	Name     string
+	Subjects []string // including former ones
+}
+
+// Reads reports whether the consumer belongs to a stream.
+func (c *Consumer) Reads(st Stream) bool {
+	return Overlap(c.Config.Filters, st.Subjects) && !slices.Contains(c.Without, st.ID)
+}
+
+// Owns reports whether progress that was stored for an ID belongs to the consumer.
+func (c *Consumer) Owns(id uint64) bool { return id == c.ID || slices.Contains(c.Merged, id) }
+
+// Next returns a copy for an Edit. The caller may append to its slices.
+func (c Consumer) Next() *Consumer {
+	c.Revision, c.Moves, c.Without, c.Merged = 0, slices.Clip(c.Moves), slices.Clip(c.Without), slices.Clip(c.Merged)
+	return &c
+}
+
+// Overlap reports whether some subject matches both lists of filters.
+func Overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(f string) bool {
+		return slices.ContainsFunc(b, func(g string) bool { return wire.Overlap(f, g) })
+	})
+}
+
+// Subset reports whether each filter of some is literally among all.
+func Subset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(f string) bool { return !slices.Contains(all, f) })
+}
+
+// MoveKind says what a Move does to the progress in a partition.
+type MoveKind string
+
+// The kinds of moves.
+const (
+	Begin MoveKind = "begin" // sets the start, unless there is progress
+	Seek  MoveKind = "seek"
+	Drop  MoveKind = "drop"  // forgets the progress
+	Widen MoveKind = "widen" // filters were added: a leader that learns this late returns to the records that it has passed
+)
+
+// Move changes the progress of a consumer in the partitions that existed at the time.
+type Move struct {
+	Revision uint64   `json:"revision"`
+	Kind     MoveKind `json:"kind"`
+
+	// Offsets has an element for each partition, by stream. A partition whose leader has not answered has Unresolved, and
+	// resolves Start when it returns.
+	Offsets map[uint64][]int64 `json:"offsets"`
+	Start   wire.Start         `json:"start"`
+}
+
+// Unresolved is an unknown offset in a Move.
+const Unresolved = -1
+
+// In returns the target of the move in a partition. ok is false if the move does not concern the partition.
+func (m *Move) In(stream uint64, partition uint32) (to wire.Start, ok bool) {
+	switch offsets := m.Offsets[stream]; {
+	case int(partition) >= len(offsets):
+		return to, false
+	case offsets[partition] == Unresolved:
+		return m.Start, true
+	default:
+		return wire.Start{From: wire.FromOffset, Value: uint64(offsets[partition])}, true
+	}
+}

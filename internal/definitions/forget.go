@@ -1,0 +1,59 @@
+package definitions
+
+import (
+	"maps"
+	"slices"
+)
+
+// followed returns the table without the moves and imports that all partitions of a stream have stored.
+func (t *Table) followed(upTo map[uint64]uint64) *Table {
+	next := t.rewritten(func(c *Consumer) (changed bool) {
+		var moves []Move
+		for _, m := range c.Moves {
+			streams := len(m.Offsets)
+			m.Offsets = maps.Clone(m.Offsets)
+			maps.DeleteFunc(m.Offsets, func(stream uint64, _ []int64) bool { return m.Revision <= upTo[stream] })
+			if changed = changed || len(m.Offsets) < streams; len(m.Offsets) > 0 {
+				moves = append(moves, m)
+			}
+		}
+		c.Moves = moves
+		return changed
+	})
+	next.Imported = make(map[uint64]map[string]uint64)
+	for stream, ids := range t.Imported {
+		ids = maps.Clone(ids)
+		if maps.DeleteFunc(ids, func(_ string, id uint64) bool { return id <= upTo[stream] }); len(ids) > 0 {
+			next.Imported[stream] = ids
+		}
+	}
+	return next
+}
+
+// Purged returns the table without any mention of a stream, whose ID a restored stream may get.
+func (t *Table) Purged(stream uint64) *Table {
+	next := t.followed(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
+		i := slices.Index(c.Without, stream)
+		if i >= 0 {
+			c.Without = slices.Concat(c.Without[:i], c.Without[i+1:])
+		}
+		return i >= 0
+	})
+	next.Unsurveyed = maps.Clone(t.Unsurveyed)
+	delete(next.Unsurveyed, stream)
+	return next
+}
+
+// rewritten returns a table with the copies of consumers for which change returns true. Their revisions stay.
+func (t *Table) rewritten(change func(*Consumer) bool) *Table {
+	next := new(*t)
+	var c Consumer
+	for old := range t.All {
+		if c = *old; change(&c) {
+			named := slices.Clone(next.Named(c.Name))
+			named[slices.Index(named, old)] = new(c)
+			next.put(t, c.Name, named)
+		}
+	}
+	return next
+}
