@@ -40,3 +40,9 @@ var PlaceOfLetter = placeOfLetter
 
 const RedriveSuffix = redriveSuffix
 const SecondPart = secondPart
+
+func (a *Partition) ForgetReach() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.Legacy = a.consumers.Legacy.Attach()
+}

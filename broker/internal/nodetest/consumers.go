@@ -1,27 +1,43 @@
 package nodetest
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// PutConsumer makes or changes a consumer in the first partition of a stream, without any check. n leads the partition.
+// PutConsumer makes or changes a consumer of a stream, without any check. n leads its first partition.
 func PutConsumer(t testing.TB, n *node.Node, stream uint64, name string, config wire.ConsumerConfig) {
 	t.Helper()
 	part := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: stream}])
-	if err := part.Command(func(c *consumers.Commands) { c.Configure(name, 0, &config) }); err != nil {
+	var err error
+	if table := n.Catalog.State().Consumers; table == nil {
+		err = part.Command(func(c *consumers.Commands) { c.Configure(name, 0, &config) })
+	} else {
+		c := cmp.Or(table.Reading(name, part.Replica().Stream().ForConsumers()), new(definitions.Consumer)).Next()
+		c.Config = config
+		err = n.Catalog.ChangeConsumers(t.Context(), &definitions.Change{Edits: []definitions.Edit{table.Edit(name, c)}})
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
+	Eventually(t, "the partition has the consumer", func() bool { return part.AwaitCatalog(t.Context(), name) == nil })
 }
+
+// BeforeUpgrade keeps a cluster in the format of version 0.2.0, in which each partition has its own copy of a consumer.
+func BeforeUpgrade(c *env.Config) { c.MaxFormat = cluster.FormatUpgrade - 1 }
 
 // SeekTo moves a consumer to an offset, after a preview that must say the same. It returns how many records are repeated and skipped.
 func (a *Api) SeekTo(consumer string, offset uint64) string {
