@@ -42,13 +42,16 @@ func (s *shop) expireIn(partition uint32) {
 		now = now.Add(time.Hour)
 		_, a := s.leader("orders", partition)
 		consume.Expire(a, now)
+		for _, n := range s.nodes { // in the catalog, it expires as a whole
+			n.Definer.Sweep(now)
+		}
 		return len(a.States("billing")) == 0
 	})
 	s.tick()
 }
 
 func TestPartlyExpiredConsumerContinues(t *testing.T) {
-	s := openShop(t)
+	s := openShop(t, BeforeUpgrade)
 	s.expirePartly()
 	c := s.joinExpiring()
 	s.lags(c.Lag, 1)
@@ -57,7 +60,7 @@ func TestPartlyExpiredConsumerContinues(t *testing.T) {
 
 // Only another stream still has the consumer, and its leaders are new.
 func TestPartlyExpiredConsumerContinuesInAWholeStream(t *testing.T) {
-	s := openShop(t)
+	s := openShop(t, BeforeUpgrade)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
 	s.put("orders.new", 0, "old")
 	s.expirePartly()
@@ -69,7 +72,7 @@ func TestPartlyExpiredConsumerContinuesInAWholeStream(t *testing.T) {
 }
 
 func TestPartlyExpiredConsumerFollowsASeek(t *testing.T) {
-	s, before := openShop(t), timestamppb.Now()
+	s, before := openShop(t, BeforeUpgrade), timestamppb.Now()
 	s.expirePartly()
 	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
 		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Time{Time: before}})
@@ -81,7 +84,7 @@ func TestPartlyExpiredConsumerFollowsASeek(t *testing.T) {
 
 // The first leader knows nothing of a seek at the second one. It could also be partitioned from that node.
 func TestFormerLeaderForgetsExpiredConsumer(t *testing.T) {
-	s, before := openShop(t), timestamppb.Now()
+	s, before := openShop(t, BeforeUpgrade), timestamppb.Now()
 	s.expirePartly()
 	first, _ := s.leader("orders", 0)
 	second, group := s.nodes[(slices.Index(s.nodes, first)+1)%3], s.stream("orders").Partitions[0].Group
@@ -98,7 +101,7 @@ func TestFormerLeaderForgetsExpiredConsumer(t *testing.T) {
 }
 
 func TestPartlyExpiredConsumerIsToldOfLoss(t *testing.T) {
-	s := openShop(t)
+	s := openShop(t, BeforeUpgrade)
 	s.expirePartly()
 	st := s.stream("orders")
 	n := LeaderOf(t, s.nodes, st)
@@ -114,7 +117,7 @@ func TestPartlyExpiredConsumerIsToldOfLoss(t *testing.T) {
 // The partition that is joined last still remembers the earlier consumer.
 func TestExpiredConsumerStartsAgain(t *testing.T) {
 	var ahead atomic.Int64
-	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s := openShop(t, BeforeUpgrade, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	s.expirePartly()
 	s.put("orders.new", 1, "old")
 	s.expireIn(1)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -314,7 +315,8 @@ func TestConsumersAreMoved(t *testing.T) {
 	if got, deliveries := p.Delivered(corr, 1); got[0].Offset != 18 || deliveries != 1 {
 		t.Fatalf("after the return: %v, %d", got, deliveries)
 	}
-	if _, err := admins.ChangeConsumer(t.Context(), api.ConsumerChange{Name: "workers", Streams: streams, Remove: true}); err != nil {
+	if _, err := adminv1.NewConsumerServiceClient(Administer(t, nodes[1]).Conn).DeleteConsumer(t.Context(),
+		&adminv1.DeleteConsumerRequest{Consumer: "workers"}); err != nil {
 		t.Fatal(err)
 	}
 	p.Refused(wire.CodeFenced)
@@ -325,25 +327,32 @@ func TestConsumersAreMoved(t *testing.T) {
 
 // A consumer without members is forgotten when its time is over.
 func TestConsumersExpire(t *testing.T) {
-	n := StartNode(t, t.TempDir())
-	p := ConnectConsumer(t, n)
-	st := p.StreamOf("jobs")
-	config := queueOf("jobs")
-	config.Expire = time.Hour
-	corr := p.Consume(st, 0, "workers", "a", config)
-	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	known := func() bool { return len(consume.Of(part).States("workers")) > 0 }
-	now := time.Now()
-	n.Consumers.ExpireConsumers(now.Add(2 * time.Hour))
-	p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
-	p.Want(wire.OpOK)
-	n.Consumers.ExpireConsumers(now)
-	n.Consumers.ExpireConsumers(now.Add(time.Minute))
-	if !known() {
-		t.Fatal("the consumer was forgotten too early")
-	}
-	n.Consumers.ExpireConsumers(now.Add(2 * time.Hour))
-	Eventually(t, "the consumer is forgotten", func() bool { return !known() })
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		n := StartNode(t, t.TempDir(), format)
+		p := ConnectConsumer(t, n)
+		st := p.StreamOf("jobs")
+		config := queueOf("jobs")
+		config.Expire = time.Hour
+		corr := p.Consume(st, 0, "workers", "a", config)
+		part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+		known := func() bool { return len(consume.Of(part).States("workers")) > 0 }
+		expire := func(now time.Time) {
+			n.Consumers.ExpireConsumers(now)
+			n.Definer.Sweep(now)
+		}
+		expire(time.Now())
+		now := time.Now().Add(2 * time.Hour)
+		expire(now)
+		p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
+		p.Want(wire.OpOK)
+		expire(now)
+		expire(now.Add(time.Minute))
+		if !known() {
+			t.Fatal("the consumer was forgotten too early")
+		}
+		expire(now.Add(2 * time.Hour))
+		Eventually(t, "the consumer is forgotten", func() bool { return !known() })
+	})
 }
 
 // A consumer passes over records that are damaged everywhere.

@@ -59,26 +59,28 @@ func (s *shop) savesPause(st *cluster.Stream, want int64) {
 
 // The pause also covers a partition that no worker has joined yet.
 func TestPauseOfQueueEnds(t *testing.T) {
-	s := openShop(t)
-	s.put("orders.new", 0, "a")
-	st := s.nodes[0].Catalog.State().Stream("orders")
-	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
-	s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
-	s.put("orders.new", 1, "b")
-	q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
-	s.is(err, nil)
-	if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
-		t.Fatal(got, err)
-	}
-	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
-	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
-	fetchJobs(t, q, 2)
-	s.savesPause(st, 0)
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := openShop(t, format)
+		s.put("orders.new", 0, "a")
+		st := s.nodes[0].Catalog.State().Stream("orders")
+		PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
+		s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
+		s.put("orders.new", 1, "b")
+		q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
+		s.is(err, nil)
+		if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
+			t.Fatal(got, err)
+		}
+		s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
+		s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
+		fetchJobs(t, q, 2)
+		s.savesPause(st, 0)
+	})
 }
 
 // The first member was killed before it had joined all partitions.
 func TestPauseAndUpdateChooseNoStart(t *testing.T) {
-	s := openShop(t)
+	s := openShop(t, BeforeUpgrade)
 	s.put("orders.new", 1, "old")
 	st := s.nodes[0].Catalog.State().Stream("orders")
 	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "billing", Positions("*.new"))
@@ -91,7 +93,7 @@ func TestPauseAndUpdateChooseNoStart(t *testing.T) {
 }
 
 func TestNewStreamWaitsForPause(t *testing.T) {
-	s := startTeams(t)
+	s := startTeams(t, BeforeUpgrade)
 	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("*.new"))
 	if _, err := adminv1.NewConsumerAdminServiceClient(s.grpc("team")).PauseConsumer(Short(t),
 		&adminv1.PauseConsumerRequest{Consumer: "billing"}); err != nil {
@@ -107,7 +109,7 @@ func TestNewStreamWaitsForPause(t *testing.T) {
 
 // The first join in another stream reads the pause before the resume, and stores it afterwards.
 func TestResumeDuringFirstJoin(t *testing.T) {
-	s := startTeams(t)
+	s := startTeams(t, BeforeUpgrade)
 	config, a := Positions("*.new"), admin.New(s.client("team"))
 	defer a.Close()
 	PutConsumer(t, s.node, s.jobs.ID, "billing", config)
@@ -130,7 +132,7 @@ func TestResumeDuringFirstJoin(t *testing.T) {
 
 // If the client took the consumer for unknown, it would not retry. The pause would stay, or a consumer that seems deleted.
 func TestCallsAreRetriableWhileAllPartitionsAreDown(t *testing.T) {
-	s := openShop(t)
+	s := openShop(t, BeforeUpgrade)
 	s.join()
 	s.is(s.admin.ResumeConsumer(s.ctx, "other"), admin.ErrUnknownConsumer)
 	for _, n := range s.nodes {

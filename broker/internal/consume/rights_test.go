@@ -45,10 +45,10 @@ type teams struct {
 	audit string
 }
 
-func startTeams(t *testing.T) *teams {
+func startTeams(t *testing.T, change ...func(*env.Config)) *teams {
 	t.Parallel()
 	s := &teams{t: t, ca: NewCA(t), audit: filepath.Join(t.TempDir(), "audit")}
-	s.node = StartSecure(t, s.ca, ServeNATS, func(c *env.Config) { c.AuditLog = s.audit })
+	s.node = StartSecure(t, s.ca, append(change, ServeNATS, func(c *env.Config) { c.AuditLog = s.audit })...)
 	s.jobs, s.dead = CreateOn(t, s.node, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, s.node, cluster.StreamSpec{Name: "dead"})
 	LeaderOf(t, []*node.Node{s.node}, s.jobs)
 	LeaderOf(t, []*node.Node{s.node}, s.dead)
@@ -172,53 +172,61 @@ func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
 
 // A queue reaches a stream that is made later, although no program has joined it there.
 func TestQueueInLaterStream(t *testing.T) {
-	s := startTeams(t)
-	team, guest := s.client("team"), s.client("guest")
-	if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
-		t.Errorf("a stream with a token as its name: %v", err)
-	}
-	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
-	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
-	if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
-		t.Errorf("the guest takes the name: %v", err)
-	}
-	if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
-		t.Fatal(changed, err)
-	}
-	if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
-		t.Errorf("the later stream has %+v", got)
-	}
-	PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
-	if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
-		t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
-	}
-
-	ReplicaOn(t, s.node, s.jobs).Raft.Close()
-	soon, cancel := context.WithCancel(Short(t)) // ends when the client warns
-	defer cancel()
-	warned, err := client.Connect(Short(t), s.node.Addr().String(), client.WithCertificates(s.ca.Client("guest")),
-		client.WithLogger(slog.New(slog.NewTextHandler(onWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer warned.Close()
-	if _, err := warned.Consumer(soon, "new", "later.new.eu"); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "does not answer") {
-		t.Errorf("while a stream does not answer, the guest gets %v", err)
-	}
-	all := func(auth.Action, string, ...string) error { return nil }
-	for i, x := range []struct {
-		config        wire.ConsumerConfig
-		narrow, waits bool
-	}{{queueOf("later.>"), true, true}, {queueOf("later.>"), false, false}, {queueOf(">"), false, true}, {Positions(">"), false, false}} {
-		_, err := consume.Of(ReplicaOn(t, s.node, later)).Configure(t.Context(), &wire.Consume{Consumer: fmt.Sprint("new", i), Config: x.config},
-			consume.Applicant{May: all, ByRules: true, ReadsAll: !x.narrow})
-		if e, _ := errors.AsType[*wire.Error](err); (err != nil) != x.waits || x.waits && e.Code != wire.CodeUndecided {
-			t.Errorf("while a stream does not answer, %+v gets %v", x, err)
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := startTeams(t, format)
+		team, guest := s.client("team"), s.client("guest")
+		if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
+			t.Fatal(err)
 		}
-	}
+		if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
+			t.Errorf("a stream with a token as its name: %v", err)
+		}
+		later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
+		AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
+		if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("the guest takes the name: %v", err)
+		}
+		if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
+			t.Fatal(changed, err)
+		}
+		if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
+			t.Errorf("the later stream has %+v", got)
+		}
+		PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
+		if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
+			t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
+		}
+
+		ReplicaOn(t, s.node, s.jobs).Raft.Close()
+		if s.node.Catalog.State().Consumers != nil {
+			if _, err := s.join(guest, "new", "later.new.eu"); err != nil {
+				t.Errorf("while another stream does not answer, the guest gets %v", err)
+			}
+			return
+		}
+		soon, cancel := context.WithCancel(Short(t)) // ends when the client warns
+		defer cancel()
+		warned, err := client.Connect(Short(t), s.node.Addr().String(), client.WithCertificates(s.ca.Client("guest")),
+			client.WithLogger(slog.New(slog.NewTextHandler(onWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer warned.Close()
+		if _, err := warned.Consumer(soon, "new", "later.new.eu"); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "does not answer") {
+			t.Errorf("while a stream does not answer, the guest gets %v", err)
+		}
+		all := func(auth.Action, string, ...string) error { return nil }
+		for i, x := range []struct {
+			config        wire.ConsumerConfig
+			narrow, waits bool
+		}{{queueOf("later.>"), true, true}, {queueOf("later.>"), false, false}, {queueOf(">"), false, true}, {Positions(">"), false, false}} {
+			_, err := consume.Of(ReplicaOn(t, s.node, later)).Configure(t.Context(), &wire.Consume{Consumer: fmt.Sprint("new", i), Config: x.config},
+				consume.Applicant{May: all, ByRules: true, ReadsAll: !x.narrow})
+			if e, _ := errors.AsType[*wire.Error](err); (err != nil) != x.waits || x.waits && e.Code != wire.CodeUndecided {
+				t.Errorf("while a stream does not answer, %+v gets %v", x, err)
+			}
+		}
+	})
 }
 
 // onWrite is a writer that calls a function.
@@ -254,7 +262,7 @@ func TestOneOfManyMakesTheConsumer(t *testing.T) {
 
 // The consumer gets a wider filter after the admin API has authorized its removal.
 func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
-	s := startTeams(t)
+	s := startTeams(t, BeforeUpgrade)
 	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
 	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), api.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
 		Authorized: []scope.Consumer{{Reads: []string{"jobs.public"}}}})
@@ -265,7 +273,7 @@ func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
 
 // The guest has the rights to the consumer in one partition only, so it changes nothing in that stream.
 func TestConsumerNeedsTheRightsInAllPartitions(t *testing.T) {
-	s := startTeams(t)
+	s := startTeams(t, BeforeUpgrade)
 	st := CreateOn(t, s.node, cluster.StreamSpec{Name: "two", Partitions: 2})
 	AddRules(t, s.node, Allow("guest", auth.RightRead, "two.public"))
 	for number, filter := range []string{"two.public", "two.>"} {

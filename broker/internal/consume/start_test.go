@@ -74,35 +74,39 @@ func (s *shop) stream(name string) *cluster.Stream {
 }
 
 // The first member has left before it reached partition 1, and the node that it did reach is gone.
-func TestLatePartitionStartsAtTheFirstJoin(t *testing.T) {
-	for name, start := range map[string]client.Start{"next": client.FromNext(), "last": client.FromLastN(1)} {
-		t.Run(name, func(t *testing.T) {
-			s := openShop(t)
-			s.put("orders.new", 1, "old")
-			s.joinPartly("orders", 0)
-			StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
-			s.put("orders.new", 0, "a")
-			s.put("orders.new", 1, "b c")
-			c := s.join(start)
-			s.lags(c.Lag, 3)
-			s.reads(c, "a b c")
-		})
-	}
+func TestUnjoinedPartitionStartsAtTheFirstJoin(t *testing.T) {
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		for name, start := range map[string]client.Start{"next": client.FromNext(), "last": client.FromLastN(1)} {
+			t.Run(name, func(t *testing.T) {
+				s := openShop(t, format)
+				s.put("orders.new", 1, "old")
+				s.joinPartly("orders", 0)
+				StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
+				s.put("orders.new", 0, "a")
+				s.put("orders.new", 1, "b c")
+				c := s.join(start)
+				s.lags(c.Lag, 3)
+				s.reads(c, "a b c")
+			})
+		}
+	})
 }
 
-func TestLateStreamStartsAtTheFirstJoin(t *testing.T) {
-	s := openShop(t)
-	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
-	s.put("orders.new", 1, "old")
-	s.joinPartly("refunds", 0)
-	s.put("orders.new", 1, "a")
-	c := s.join(client.FromNext())
-	s.lags(c.Lag, 1)
-	s.reads(c, "a")
+func TestUnjoinedStreamStartsAtTheFirstJoin(t *testing.T) {
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := openShop(t, format)
+		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+		s.put("orders.new", 1, "old")
+		s.joinPartly("refunds", 0)
+		s.put("orders.new", 1, "a")
+		c := s.join(client.FromNext())
+		s.lags(c.Lag, 1)
+		s.reads(c, "a")
+	})
 }
 
-func TestLatePartitionMovesNoStartOfALateStream(t *testing.T) {
-	s := openShop(t)
+func TestUnjoinedPartitionMovesNoStartOfAnUnjoinedStream(t *testing.T) {
+	s := openShop(t, BeforeUpgrade)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
 	s.joinPartly("orders", 0)
 	s.forgetReach()
@@ -115,35 +119,39 @@ func TestLatePartitionMovesNoStartOfALateStream(t *testing.T) {
 }
 
 // A consumer reads a later stream whole. That does not hold for a partition that it joins after that stream.
-func TestLatePartitionIsNoLaterStream(t *testing.T) {
-	s := openShop(t)
-	s.put("orders.new", 1, "old")
-	s.joinPartly("orders", 0)
-	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
-	s.put("refunds.new", 1, "a")
-	s.joinPartly("refunds", 0)
-	s.put("orders.new", 1, "b")
-	c := s.join(client.FromNext())
-	s.lags(c.Lag, 2)
-	s.reads(c, "a b")
+func TestUnjoinedPartitionIsNoLaterStream(t *testing.T) {
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := openShop(t, format)
+		s.put("orders.new", 1, "old")
+		s.joinPartly("orders", 0)
+		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
+		s.put("refunds.new", 1, "a")
+		s.joinPartly("refunds", 0)
+		s.put("orders.new", 1, "b")
+		c := s.join(client.FromNext())
+		s.lags(c.Lag, 2)
+		s.reads(c, "a b")
+	})
 }
 
-func TestLatePartitionFollowsASeek(t *testing.T) {
-	s := openShop(t)
-	s.joinPartly("orders", 0)
-	s.put("orders.new", 1, "old")
-	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
-		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
-	s.is(err, nil)
-	s.tick()
-	s.put("orders.new", 1, "a")
-	s.reads(s.join(client.FromNext()), "a")
+func TestUnjoinedPartitionFollowsASeek(t *testing.T) {
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := openShop(t, format)
+		s.joinPartly("orders", 0)
+		s.put("orders.new", 1, "old")
+		_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
+			&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
+		s.is(err, nil)
+		s.tick()
+		s.put("orders.new", 1, "a")
+		s.reads(s.join(client.FromNext()), "a")
+	})
 }
 
 // The consumer has outlived its expiry, as it does while the cluster is stopped, or in a backup.
-func TestLatePartitionStartsBeforeTheExpiry(t *testing.T) {
+func TestUnjoinedPartitionStartsBeforeTheExpiry(t *testing.T) {
 	var ahead atomic.Int64
-	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s := openShop(t, BeforeUpgrade, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	s.joinPartly("orders", 0)
 	s.put("orders.new", 1, "a")
 	ahead.Store(int64(2 * time.Hour))
@@ -153,10 +161,10 @@ func TestLatePartitionStartsBeforeTheExpiry(t *testing.T) {
 	s.reads(c, "a b")
 }
 
-// The clock of the first join was a minute ahead. The late partition starts later by that minute, and no more.
-func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
+// The clock of the first join was a minute ahead. The other partition starts later by that minute, and no more.
+func TestUnjoinedPartitionStartsWithinTheClockSkew(t *testing.T) {
 	var ahead atomic.Int64
-	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s := openShop(t, BeforeUpgrade, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	ahead.Store(int64(time.Minute))
 	s.joinPartly("orders", 0)
 	ahead.Store(0)
@@ -167,16 +175,18 @@ func TestLatePartitionStartsWithinTheClockSkew(t *testing.T) {
 	s.reads(s.join(client.FromNext()), "a b")
 }
 
-func TestRemovalMakesNoLateStream(t *testing.T) {
-	s := openShop(t)
-	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
-	s.joinPartly("refunds", 0)
-	s.joinPartly("orders", 0)
-	s.put("orders.new", 0, "old")
-	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
-		&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
-	s.is(err, nil)
-	s.lags(s.join(client.FromNext()).Lag, 0)
+func TestRemovalMakesNoUnjoinedStream(t *testing.T) {
+	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
+		s := openShop(t, format)
+		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+		s.joinPartly("refunds", 0)
+		s.joinPartly("orders", 0)
+		s.put("orders.new", 0, "old")
+		_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
+			&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
+		s.is(err, nil)
+		s.lags(s.join(client.FromNext()).Lag, 0)
+	})
 }
 
 func TestSinceNeedsItsFormat(t *testing.T) {

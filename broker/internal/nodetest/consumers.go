@@ -200,3 +200,9 @@ func (p *ConsumerPeer) Delivered(corr uint32, n int) (out []Delivered, deliverie
 	}
 	return out, deliveries
 }
+
+// InBothFormats runs a test before and after the upgrade that moves consumers into the catalog.
+func InBothFormats(t *testing.T, test func(t *testing.T, format func(*env.Config))) {
+	t.Run("copies", func(t *testing.T) { test(t, BeforeUpgrade) })
+	t.Run("catalog", func(t *testing.T) { test(t, func(*env.Config) {}) })
+}
