@@ -214,6 +214,12 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, noted.Snapshot())
+	c.Bind(&Bind{Binding: Binding{Definition: 7, Revision: 9}, Name: "bound", Config: queueConfig})
+	var bound State
+	if err := bound.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add(c.Entries()[0], bound.Snapshot())
 	c.Commit("group", 300, "metadata")
 	if err := noted.Apply(c.Entries()[0]); err != nil {
 		f.Fatal(err)

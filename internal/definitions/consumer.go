@@ -80,7 +80,7 @@ type Move struct {
 	Kind     MoveKind `json:"kind"`
 
 	// Offsets has an element for each partition, by stream. A partition whose leader has not answered has Unresolved, and
-	// resolves Start when it returns.
+	// resolves Start when it returns. With FromLast, its Value is the time before which that record was stored.
 	Offsets map[uint64][]int64 `json:"offsets"`
 	Start   wire.Start         `json:"start"`
 }

@@ -183,8 +183,12 @@ func (a *Partition) resolve(s *step) error {
 
 // offsetOf resolves the target of a move. An offset that retention has deleted since stays, so that the loss is reported.
 func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
-	if target.From == wire.FromOffset {
+	switch target.From {
+	case wire.FromOffset:
 		return min(target.Value, a.part.High()), nil // a recovery may have cut the log
+	case wire.FromLast:
+		next, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: target.Value})
+		return max(next, a.part.Start()+1) - 1, err
 	}
 	return a.part.Resolve(target)
 }

@@ -44,5 +44,7 @@ const SecondPart = secondPart
 func (a *Partition) ForgetReach() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.Legacy = a.consumers.Legacy.Attach()
+	if len(a.state.Consumers()) > 0 { // the others tell nobody
+		a.Legacy = a.consumers.Legacy.Attach()
+	}
 }

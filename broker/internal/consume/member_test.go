@@ -340,9 +340,9 @@ func TestConsumersExpire(t *testing.T) {
 			n.Consumers.ExpireConsumers(now)
 			n.Definer.Sweep(now)
 		}
-		expire(time.Now())
-		now := time.Now().Add(2 * time.Hour)
+		now := time.Now()
 		expire(now)
+		expire(now.Add(2 * time.Hour))
 		p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
 		p.Want(wire.OpOK)
 		expire(now)

@@ -72,6 +72,7 @@ type pump struct {
 	part    *replica.Partition
 	reader  *replica.Reader
 	filters []string // of the consumer
+	high    uint64   // later records may have to match newer filters
 	skew    int64    // see Consumers.skew
 	records []found
 	bytes   int  // of their keys and values
@@ -102,7 +103,7 @@ func (p *pump) run(g *group) (more bool) {
 			return false
 		}
 		p.reader.Seek(from)
-		chunk, err := p.reader.Next(a.part.High(), replica.ChunkBytes)
+		chunk, err := p.reader.Next(p.high, replica.ChunkBytes)
 		end := p.reader.Position()
 		if err == nil && end <= from {
 			err = errNothing
@@ -134,7 +135,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	for g.checkFiltersLocked(); !g.ended; {
 		g.again = false
 		if p.claimant, from = g.nextClaimLocked(); p.claimant != nil {
-			p.filters = g.filters
+			p.filters, p.high = g.filters, a.part.High()
 			return from, true
 		}
 		if g.awaitsWorkersLocked() {
@@ -151,7 +152,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			continue
 		}
 		if ok && from < a.part.High() {
-			p.filters = g.filters
+			p.filters, p.high = g.filters, a.part.High()
 			return from, true
 		}
 		// Advanced looks at caughtUp after the high watermark has risen, so the watermark is read again after caughtUp is set.

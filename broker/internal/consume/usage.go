@@ -33,27 +33,28 @@ func (u *lastUses) note(c *consumers.Consumer, at time.Time) {
 }
 
 // Idle returns how long ago each consumer with an expiry may last have had a member at this node, by its ID in the
-// catalog. It leaves out those that never had one.
+// catalog. That is 0 if it has one now. Idle leaves out those that never had one.
 func (cs *Consumers) Idle() map[uint64]time.Duration {
+	idle := make(map[uint64]time.Duration)
 	for a := range cs.Led {
 		a.mu.Lock()
 		for c := range a.state.All() {
-			if a.groups[c.Name] != nil {
-				cs.uses.note(c, time.Now())
+			if a.groups[c.Name] != nil && c.Config.Expire != 0 {
+				idle[c.Definition] = 0
 			} else if c.ID <= a.earlier.lastID { // it may have had one at the last leader
 				cs.uses.note(c, a.earlier.since)
 			}
 		}
 		a.mu.Unlock()
 	}
-	table, idle := cs.Catalog.State().Consumers, make(map[uint64]time.Duration)
+	table := cs.Catalog.State().Consumers
 	cs.uses.mu.Lock()
 	defer cs.uses.mu.Unlock()
 	for key, at := range cs.uses.at {
 		if table.Deleted(key.name, key.id) {
 			delete(cs.uses.at, key)
-		} else {
-			idle[key.id] = time.Since(at)
+		} else if _, inUse := idle[key.id]; !inUse {
+			idle[key.id] = max(time.Since(at), 1)
 		}
 	}
 	return idle

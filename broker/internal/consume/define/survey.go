@@ -224,5 +224,8 @@ func (d *Definer) pinned(start wire.Start) wire.Start {
 	if start.From == wire.FromFirst || start.From == wire.FromOffset {
 		return start
 	}
-	return wire.Start{From: wire.FromTime, Value: uint64(d.consumers.TimeOf(start))}
+	if start.Value = uint64(d.consumers.TimeOf(start)); start.From == wire.FromNext {
+		start.From = wire.FromTime
+	}
+	return start
 }

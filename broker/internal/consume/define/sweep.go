@@ -66,10 +66,9 @@ func (d *Definer) Sweep(now time.Time) {
 		open[st.ID] = open[st.ID] || state.Consumers.Imported[st.ID] != nil
 		return open[st.ID] || len(expiring) > 0
 	})
-	began := time.Now()
 	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
 	silent := where(streams, func(st *cluster.Stream) bool { return !s.complete(st) })
-	d.expire(ctx, state.Consumers, d.expired(expiring, s, silent, now, now.Add(time.Since(began))))
+	d.expire(ctx, state.Consumers, d.expired(expiring, s, silent, now))
 
 	followed := make(map[uint64]uint64)
 	for _, st := range streams {
@@ -83,16 +82,19 @@ func (d *Definer) Sweep(now time.Time) {
 }
 
 // expired returns the consumers that had no member for as long as they say. A change, a pause and a silent partition
-// count as a use. The survey has run between the two times.
-func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*cluster.Stream, asked, answered time.Time) (all []*definitions.Consumer) {
-	used := make(map[uint64]lastUse, len(expiring))
+// count as a use. asked is the time before the survey.
+func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*cluster.Stream, asked time.Time) (all []*definitions.Consumer) {
+	used, answered := make(map[uint64]lastUse, len(expiring)), time.Now()
 	for _, c := range expiring {
 		last := d.used[c.ID]
+		idle, had := s.idle[c.ID]
 		unknown := slices.ContainsFunc(silent, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
-		if last.revision != c.Revision || unknown || c.PausedUntil > last.at.UnixMilli() {
-			last = lastUse{answered, c.Revision}
+		inUse, paused := had && idle == 0, c.PausedUntil > last.at.UnixMilli()
+		if inUse || paused || unknown || last.revision != c.Revision {
+			used[c.ID] = lastUse{answered, c.Revision}
+			continue
 		}
-		if idle, had := s.idle[c.ID]; had && answered.Add(-idle).After(last.at) {
+		if had && answered.Add(-idle).After(last.at) {
 			last.at = answered.Add(-idle)
 		}
 		if used[c.ID] = last; asked.Sub(last.at) >= c.Config.Expire {

@@ -1,0 +1,112 @@
+package consume_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func TestAddedFilterNeedsThePermissionOfAllMembers(t *testing.T) {
+	s := startTeams(t)
+	team := s.client("team")
+	guest, err := s.client("guest").Queue(Short(t), "workers", "jobs.public")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.join(team, "workers", "jobs.public", client.MoreFilters("jobs.secret")); !errors.Is(err, client.ErrConsumerExists) {
+		t.Fatalf("adding a filter: %v", err)
+	}
+
+	// The leader checks too, because a member can join after the survey.
+	PutConsumer(t, s.node, s.jobs.ID, "workers", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs.public", "jobs.secret"}})
+	if _, err := team.Publish(Short(t), client.Message{Subject: "jobs.secret"}); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := guest.Fetch(Short(t), 1, Patience); len(got) > 0 || !errors.Is(err, client.ErrDenied) {
+		t.Errorf("the guest gets %v, %v", got, err)
+	}
+}
+
+// The consumer gets a wider filter after the admin API has found it.
+func TestCatalogChangesOnlyWhatIsAuthorized(t *testing.T) {
+	s := startTeams(t)
+	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
+	remove := api.ConsumerChange{Name: "billing", ID: s.node.Catalog.State().Consumers.Named("billing")[0].ID, Remove: true}
+	denied := consume.Applicant{May: func(auth.Action, string, ...string) error { return auth.ErrDenied }}
+	if _, err := s.node.Definer.Change(t.Context(), &remove, denied); !errors.Is(err, auth.ErrDenied) {
+		t.Error(err)
+	}
+}
+
+// The catalog is an older copy, which lacks the consumer.
+func TestConsumerSurvivesAnOlderCatalog(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	Publish(t, n, st, Values("jobs", 5, "%d")...)
+	lost := consumers.Bind{Binding: consumers.Binding{Definition: 7, Revision: 8}, Name: "workers", Config: queueOf("jobs"), Offset: 3}
+	lost.Config.MaxDeliveries = 9
+	a := consume.Of(ReplicaOn(t, n, st))
+	if err := a.Command(func(c *consumers.Commands) { c.Bind(&lost) }); err != nil {
+		t.Fatal(err)
+	}
+	a.Changed("workers")
+	Eventually(t, "the consumer has a new ID", func() bool { return a.View("workers").Definition > lost.Revision })
+	if got := n.Catalog.State().Consumers.Named("workers"); len(got) != 1 || got[0].Config.MaxDeliveries != 9 || a.View("workers").Definition != got[0].ID {
+		t.Errorf("the catalog has %v", got)
+	}
+	if floor := a.States("workers")[0].Floor; floor != 3 {
+		t.Errorf("the queue continues at %d", floor)
+	}
+}
+
+func TestStoppedConsumerIsToldOfLossInANewStream(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	PutConsumer(t, n, CreateOn(t, n, cluster.StreamSpec{Name: "eu"}).ID, "billing", Positions("*"))
+	us := CreateOn(t, n, cluster.StreamSpec{Name: "us"})
+	Publish(t, n, us, Values("us", 5, "%d")...)
+	DeleteBelow(t, n, us.ID, 5)
+	Eventually(t, "the records are deleted", func() bool { return ReplicaOn(t, n, us).Start() == 5 })
+	Publish(t, n, us, Values("us", 1, "%d")...)
+	ctx, c := goClient(t, n)
+	member, err := c.Consumer(ctx, "billing", "*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for r, err := range member.All(ctx) {
+		if !errors.Is(err, client.ErrOffsetRange) {
+			t.Errorf("the member first gets offset %d, %v", r.Offset, err)
+		}
+		break
+	}
+}
+
+func TestOnlyTheFirstJoinWritesToTheCatalog(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs", Partitions: 8})
+	ctx, c := goClient(t, n)
+	for range 2 {
+		Publish(t, n, st, Values("jobs", 1, "%d")...)
+		q := joinWorkers(t, c, client.MaxDeliveries(3), client.JoinAll())
+		fetchJobs(t, q, 1)[0].Ack()
+		if err := q.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a := admin.New(c)
+	defer a.Close()
+	if lag, err := a.ConsumerLag(ctx, "workers"); err != nil || lag.Records != 0 || n.Catalog.State().Consumers.Last != 1 {
+		t.Errorf("lag %d, %v, after %d changes", lag.Records, err, n.Catalog.State().Consumers.Last)
+	}
+}
