@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
@@ -106,7 +107,7 @@ func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 // localLocked reports whether a consumer stays out of the catalog: that of a NATS client, the offsets of a Kafka group, or
 // the notes of a redrive. A native member brings the last two into it.
 func (a *Partition) localLocked(c *consumers.Consumer) bool {
-	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, redriveSuffix) && a.groups[c.Name] == nil
+	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
 	return c.Definition == 0 && (redrive || a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c))
 }
 
@@ -282,7 +283,7 @@ func (a *Partition) removedLocked(was *consumers.Consumer) bool {
 
 // Resume lets a consumer that was created again after its expiry continue at an offset, unless it has begun here.
 func (a *Partition) Resume(name string, at uint64) error {
-	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	return a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if a.groups[name] == nil && c.Holder() == "" && c.End() <= a.part.Start() {
 			out.Done(c.ID, consumers.Range{End: at})
 		}

@@ -10,36 +10,39 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file is the leader's part of the calls in offsets.go.
+// This file is the leader's part of the calls in package kafkaoffsets.
 
-// offsetAction is what an offsetsRequest does. Nodes send these numbers.
-type offsetAction uint8
+// OffsetAction is what an OffsetsRequest does. Nodes send these numbers.
+type OffsetAction uint8
 
+// The actions.
 const (
-	fetchOffset  offsetAction = 1
-	commitOffset offsetAction = 2
-	removeOffset offsetAction = 3
+	FetchOffset  OffsetAction = 1
+	CommitOffset OffsetAction = 2
+	RemoveOffset OffsetAction = 3
 )
 
-// offsetsRequest asks a node about one consumer, in partitions that the node leads.
-type offsetsRequest struct {
+// OffsetsRequest asks a node about one consumer, in partitions that the node leads.
+type OffsetsRequest struct {
 	Name   string
-	Action offsetAction
+	Action OffsetAction
 	Alone  bool   `json:",omitempty"` // the client that commits is in no group
 	Fence  string `json:",omitempty"` // see Generation
 	Number uint64 `json:",omitempty"`
 	Stamp  Stamp  `json:",omitzero"`
-	Parts  []offsetRequest
+	Parts  []OffsetRequest
 }
 
-// offsetRequest is the part of an offsetsRequest for one partition.
-type offsetRequest struct {
+// OffsetRequest is the part of an OffsetsRequest for one partition.
+type OffsetRequest struct {
 	Stream    uint64
 	Partition uint32
 	Offset    uint64   `json:",omitempty"`
@@ -51,8 +54,8 @@ type offsetRequest struct {
 	Judged *scope.Consumer `json:",omitempty"`
 }
 
-// offsetAnswer answers an offsetRequest.
-type offsetAnswer struct {
+// OffsetAnswer answers an OffsetRequest.
+type OffsetAnswer struct {
 	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
@@ -62,20 +65,23 @@ type offsetAnswer struct {
 	Err      *wire.Error     `json:",omitempty"`
 }
 
-// lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
-func (a *offsetAnswer) lacksPartition() bool {
+// LacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
+func (a *OffsetAnswer) LacksPartition() bool {
 	return a.Err != nil && (a.Err.Code == wire.CodeUnknownStream || a.Err.Code == wire.CodeUnknownPart)
 }
+
+// MaxMetadataBytes is the limit of the metadata of a commit.
+const MaxMetadataBytes = 4 << 10
 
 // offsetsAtOnce is in how many partitions a node works at a time for one request.
 const offsetsAtOnce = 64
 
-// offsetsHere answers peer.AskOffsets.
-func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offsetAnswer, error) {
+// OffsetsHere answers peer.AskOffsets.
+func (cs *Consumers) OffsetsHere(ctx context.Context, r OffsetsRequest) ([]OffsetAnswer, error) {
 	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
 		return nil, err
 	}
-	answers := make([]offsetAnswer, len(r.Parts))
+	answers := make([]OffsetAnswer, len(r.Parts))
 	var all errgroup.Group
 	all.SetLimit(offsetsAtOnce)
 	for i := range r.Parts {
@@ -95,11 +101,11 @@ func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offse
 
 // answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has taken over, so the
 // leader confirms that.
-func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *OffsetRequest, answer *OffsetAnswer) error {
 	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
 		return a.part.NotLeader()
 	}
-	if r.Action == fetchOffset {
+	if r.Action == FetchOffset {
 		if err := a.part.Confirm(ctx); err != nil {
 			return err
 		}
@@ -108,9 +114,9 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	}
 	a.mu.Lock()
 	c, err := a.state.Consumer(r.Name), a.decideOffsetLocked(r, q, answer)
-	misfit := r.Action == commitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
+	misfit := r.Action == CommitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
-	if err != nil || r.Action == fetchOffset || !answer.Done {
+	if err != nil || r.Action == FetchOffset || !answer.Done {
 		return err
 	}
 	if misfit {
@@ -122,12 +128,12 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	err = a.Command(func(out *consumers.Commands) {
 		switch c := a.state.Consumer(r.Name); {
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
-			refused = errTaken(r.Name)
-		case r.Action == removeOffset && c == nil:
+			refused = ErrTaken(r.Name)
+		case r.Action == RemoveOffset && c == nil:
 		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
 			refused = a.part.NotLeader()
 		case a.overtakenLocked(r):
-		case r.Action == commitOffset:
+		case r.Action == CommitOffset:
 			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
 			out.Remove(c.ID)
@@ -144,25 +150,25 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 }
 
 // decideOffsetLocked fills in the answer.
-func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answer *OffsetAnswer) error {
 	st, c := a.part.Stream(), a.state.Consumer(r.Name)
-	answer.Has = storedScope(st, c)
+	answer.Has = StoredScope(st, c)
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
 	case st.FromBackup():
-		return ErrRestoring(st)
-	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
-		return errTaken(r.Name)
+		return refuse.Restoring(st)
+	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != FetchOffset && a.groups[r.Name] != nil:
+		return ErrTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
 			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
-	case r.Action == fetchOffset:
+	case r.Action == FetchOffset:
 		if answer.Done = true; c != nil {
 			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
 		}
 		return nil
-	case r.Action == removeOffset && c == nil:
+	case r.Action == RemoveOffset && c == nil:
 		answer.Done = true
 		return nil
 	}
@@ -171,13 +177,14 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	if answer.Done = judged && answer.Ticket == 0; !answer.Done {
 		return nil
 	}
-	if a.fenceLocked(r.Name, r.Fence, 0); r.Action == commitOffset {
+	if a.fenceLocked(r.Name, r.Fence, 0); r.Action == CommitOffset {
 		a.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil
 }
 
-func errTaken(name string) error {
+// ErrTaken refuses a Kafka client the consumer of other clients.
+func ErrTaken(name string) error {
 	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
 }
 
@@ -189,11 +196,11 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 
 // commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
 // settings that change, and a move back by a client that is in no group, which is how operators reset one.
-func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
+func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *OffsetRequest, changed string) string {
 	if c == nil || c.Definition == 0 && !fitsCommit(&c.Config, q.Reads) {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		if a.commands.Configure(name, q.Offset, &config); c != nil {
-			changed = Differences(&c.Config, &config)
+			changed = settings.Differences(&c.Config, &config)
 		}
 	}
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -46,9 +45,6 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
 	cs.Strays, cs.catalogChanged = make(chan struct{}, 1), make(chan struct{}, 1)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
-	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
-	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
-	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)
-	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
+	peer.Handle(cs.peers, peer.AskOffsets, cs.OffsetsHere)
 	return cs
 }

@@ -2,19 +2,16 @@ package consume
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -25,19 +22,6 @@ const (
 	deadAtOnce = 64
 	// deadRetry is how long to wait after a dead letter could not be published.
 	deadRetry = time.Second
-)
-
-// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
-var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
-
-// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
-// If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
-const (
-	partHeader  = "Tidewire-Part"
-	firstPart   = "1/2"
-	firstPacked = "1/2 batch"
-	secondPart  = "2/2"
 )
 
 // startDeadLettersLocked has a goroutine publish the dead letters of the queue, if there are any.
@@ -154,10 +138,10 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	}
 	st := a.part.Stream()
 	stream, partition, offset := st.Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
-	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
-		header("Tidewire-Offset", offset), header("Tidewire-Consumer", c.Name), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
-		header("Tidewire-Reason", d.Reason)}
-	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
+	origin := []wire.Header{letters.Header("Tidewire-Subject", string(rec.Subject)), letters.Header("Tidewire-Stream", stream), letters.Header("Tidewire-Partition", partition),
+		letters.Header("Tidewire-Offset", offset), letters.Header("Tidewire-Consumer", c.Name), letters.Header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
+		letters.Header("Tidewire-Reason", d.Reason)}
+	batches, err := letters.Batches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
 		err = a.consumers.UseFormat(cluster.FormatLetterParts)
 	}
@@ -169,71 +153,4 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses one partition for both
 	}
 	return err
-}
-
-func header(name, value string) wire.Header {
-	return wire.Header{Name: []byte(name), Value: []byte(value)}
-}
-
-// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
-func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
-	var own []wire.Header
-	for h := range rec.Headers {
-		// A record has letterHeaders if it was a dead letter before, and was published again. Its times are over with the letter.
-		if name := string(h.Name); !letterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
-			own = append(own, h)
-		}
-	}
-	whole, err := BatchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
-	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
-		return [][]byte{whole}, err
-	}
-	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
-	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
-	longKey := len(rec.Key) > wire.MaxBatch/4
-	ownKeys := longKey || to != nil && to.KeepLatest != 0
-	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
-		key, headers := rec.Key, slices.Concat(own, origin, []wire.Header{header(partHeader, which)})
-		if ownKeys && which != firstPart {
-			key = []byte(placeOfLetter(origin) + " " + which)
-			if !longKey {
-				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
-			}
-		}
-		return BatchOf(subject, key, value, headers, rec.Time)
-	}
-	value := rec.Value
-	first, err := part(firstPart, value[:len(value)/2], own)
-	if err != nil {
-		if value, err = BatchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
-			first, err = part(firstPacked, value[:len(value)/2], nil)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	second, err := part(secondPart, value[len(value)/2:], nil)
-	return [][]byte{first, second}, err
-}
-
-// placeOfLetter returns a text that says where a dead letter with these headers comes from.
-func placeOfLetter(headers []wire.Header) string {
-	var place []string
-	for _, h := range headers {
-		switch string(h.Name) {
-		case "Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Consumer":
-			place = append(place, string(h.Value))
-		}
-	}
-	return strings.Join(place, "/")
-}
-
-// BatchOf returns a batch of one record.
-func BatchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
-	var b wire.Builder
-	b.Reset(nil, wire.MaxBatch)
-	if err := b.Append(subject, key, value, headers, time); err != nil {
-		return nil, err
-	}
-	return b.Finish(0, false), nil
 }

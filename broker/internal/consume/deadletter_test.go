@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -38,7 +39,7 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			letters, err := c.Subscribe(ctx, "dead.>", client.FromFirst())
+			dead, err := c.Subscribe(ctx, "dead.>", client.FromFirst())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,21 +52,21 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 				return got[0]
 			}
 			next().Reject("cannot be read")
-			for rec, err := range letters.All(ctx) {
+			for rec, err := range dead.All(ctx) {
 				h := maps.Collect(rec.Headers())
 				if origin := fmt.Sprintf("%s/%s %s", h["Tidewire-Stream"], h["Tidewire-Offset"], h["Tidewire-Reason"]); err != nil || origin != "jobs/0 cannot be read" {
 					t.Fatalf("the origin is %q, %v", origin, err)
 				}
 				if !bytes.Equal(rec.Key, m.Key) {
-					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[consume.PartHeader], rec.Key)
+					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[letters.PartHeader], rec.Key)
 				}
-				if string(h[consume.PartHeader]) == consume.SecondPart {
+				if string(h[letters.PartHeader]) == letters.SecondPart {
 					break
 				}
 			}
 			DeleteBelow(t, n, jobs.ID, 1)
 			for _, want := range []int{1, 0} {
-				did, err := (n.Consumers).Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+				did, err := n.Engine.Redriver.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
 				if err != nil || did.Published != want {
 					t.Fatalf("%+v, %v; want %d published", did, err, want)
 				}
@@ -118,7 +119,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rec != nil {
-					left = append(left, consume.PlaceOfLetter(slices.Collect(rec.Headers)))
+					left = append(left, letters.Place(slices.Collect(rec.Headers)))
 				}
 			}
 			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {

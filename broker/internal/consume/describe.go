@@ -260,7 +260,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		}
 		a.describeCommitLocked(&s)
 		if ofDoor(p.Stream(), c) {
-			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
+			s.addDoor(StoredScope(p.Stream(), c), a.uses[c.Name])
 		} else {
 			s.delays = c.Config.Kind == wire.KindQueue && a.consumers.Catalog.State().Uses(cluster.FormatDelays)
 		}

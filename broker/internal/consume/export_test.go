@@ -34,12 +34,6 @@ var HoldersOf = holdersOf
 func (m *Member) Parked() bool { return m.parked }
 
 const MostPosted = mostPosted
-const PartHeader = partHeader
-
-var PlaceOfLetter = placeOfLetter
-
-const RedriveSuffix = redriveSuffix
-const SecondPart = secondPart
 
 func (a *Partition) ForgetReach() {
 	a.mu.Lock()

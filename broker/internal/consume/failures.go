@@ -61,15 +61,8 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
 }
 
-// endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none. Any node may have counted some.
-func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
-	if r.Check {
-		return
-	}
-	r.Check, r.Reason, r.Subject = true, "", ""
-	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
-		return
-	}
+// NoteRedriven has all nodes forget the dead letters of a queue. Any node may have counted some.
+func (cs *Consumers) NoteRedriven(ctx context.Context, r api.Redrive) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	request := consumersRequest{Name: r.Consumer, Settings: true, Redriven: &r}

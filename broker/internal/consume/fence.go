@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"context"
 	"math/rand/v2"
 	"time"
 )
@@ -14,16 +13,6 @@ import (
 // So the leader of the partition remembers which generation wrote last. To any other generation it only gives a ticket.
 // The coordinator then confirms that this generation is still current, and repeats the commit with the ticket. Each write
 // voids the ticket. A leader that remembers nothing gives tickets to all, so nothing has to be replicated.
-
-// Generation is the generation of a Kafka group for which a coordinator changes offsets.
-type Generation struct {
-	Fence  string // unique to the generation and its coordinator
-	Number uint64 // of the request; the coordinator counts them
-	Alone  bool   // the client is not a member of the group
-
-	// Confirm returns nil if the generation is current at some time during the call. The offsets are about to change.
-	Confirm func(context.Context, []*Offset) error
-}
 
 // fence guards the offset of one consumer at a leader.
 type fence struct {
@@ -38,13 +27,13 @@ const fenceTime = time.Minute
 
 // overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so this one
 // counts as stored and overwritten.
-func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
+func (a *Partition) overtakenLocked(r *OffsetsRequest) bool {
 	f := a.fences[r.Name]
 	return f.holder == r.Fence && f.number > r.Number
 }
 
 // ticketLocked returns 0 if a request may write, and otherwise its ticket. The requests of older builds have no fence.
-func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
+func (a *Partition) ticketLocked(r *OffsetsRequest, q *OffsetRequest) uint64 {
 	if _, has := a.fences[r.Name]; !has {
 		a.fenceLocked(r.Name, "", 0)
 	}
@@ -63,24 +52,4 @@ func (a *Partition) fenceLocked(name, holder string, stored uint64) {
 		stored = max(stored, f.number)
 	}
 	a.fences[name] = fence{holder, stored, rand.Uint64() | 1, time.Now()}
-}
-
-// confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.
-func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*offsetAnswer) []*openOffset {
-	var fenced []*Offset
-	for _, o := range open {
-		if o.ticket = answers[o].Ticket; o.ticket != 0 {
-			fenced = append(fenced, o.Offset)
-		}
-	}
-	if len(fenced) == 0 {
-		return open
-	}
-	if err := g.Confirm(ctx, fenced); err != nil {
-		for _, o := range open {
-			o.Err = err
-		}
-		return nil
-	}
-	return open
 }

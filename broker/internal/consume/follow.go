@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/definitions"
@@ -177,7 +178,7 @@ func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	case !a.leads || !a.open || a.part.Gone.Load():
 		return a.part.NotLeader()
 	case !followed:
-		return ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
+		return refuse.Undecided("%v has not stored the last change of its consumers yet", a.part)
 	}
 	return nil
 }

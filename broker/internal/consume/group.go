@@ -1,13 +1,12 @@
 package consume
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/definitions"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // group is a consumer with members in one partition. Partition.mu guards it.
@@ -77,17 +76,13 @@ func (g *group) checkFiltersLocked() {
 	}
 	denied := func(m *Member) bool { return !m.MayRead(filters) }
 	if g.consumer.Definition == 0 || !definitions.Subset(g.filters, filters) || slices.ContainsFunc(g.members, denied) {
-		g.endLocked(filterChanged(g.consumer.Name))
+		g.endLocked(refuse.FilterChanged(g.consumer.Name))
 		return
 	}
 	if g.filters = filters; g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
 		g.recalled = true
 		g.owner.Client.Recall()
 	}
-}
-
-func filterChanged(consumer string) error {
-	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}
 }
 
 // endLocked ends all members of the group with err.

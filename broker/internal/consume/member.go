@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
@@ -92,9 +93,9 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
-		err = filterChanged(c.Name)
+		err = refuse.FilterChanged(c.Name)
 	default:
-		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
+		err = scope.Authorize(may, c.Name, StoredScope(a.part.Stream(), c), nil)
 	}
 	if m.gone = err != nil; m.gone {
 		return false, err

@@ -31,8 +31,6 @@ type Partition struct {
 	counts counts
 	pace   pace
 
-	redriving sync.Mutex // held while dead letters in this partition are published again; taken before mu
-
 	mu       sync.Mutex
 	state    consumers.State
 	leads    bool

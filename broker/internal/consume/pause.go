@@ -32,7 +32,7 @@ func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
 func (a *Partition) pause(name string, until int64) error {
 	defer a.Changed(name)
 	var refused error
-	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	err := a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.PausedUntil == until || ofDoor(a.part.Stream(), c) {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
@@ -29,8 +30,8 @@ func TestRefusalKeepsTheRollback(t *testing.T) {
 			return err != nil
 		},
 		"a commit that is too large": func(_ *testing.T, n *node.Node, st *cluster.Stream) bool {
-			o := &consume.Offset{Stream: st, Metadata: strings.Repeat("x", consume.MaxMetadataBytes+1)}
-			n.Consumers.CommitOffsets(ctx, "c", consume.Generation{}, []*consume.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
+			o := &kafkaoffsets.Offset{Stream: st, Metadata: strings.Repeat("x", consume.MaxMetadataBytes+1)}
+			n.Engine.Offsets.Commit(ctx, "c", kafkaoffsets.Generation{}, []*kafkaoffsets.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
 			return o.Err != nil
 		},
 		"a consumer of an unknown stream": func(t *testing.T, n *node.Node, st *cluster.Stream) bool {

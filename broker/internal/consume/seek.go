@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -23,11 +24,11 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	}
 	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
 	if refused() {
-		return nil, ErrUpgraded(c.Name)
+		return nil, refuse.Upgraded(c.Name)
 	}
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
-		return nil, ErrUpgraded(c.Name)
+		return nil, refuse.Upgraded(c.Name)
 	}
 	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
@@ -52,16 +53,16 @@ func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found [
 	case c.PauseUntil != nil:
 		err = a.pause(s.Name, *c.PauseUntil)
 	case c.Remove && !c.Check:
-		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+		err = a.Edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 	case !c.Remove:
 		err = a.seek(s, c, budget)
 	}
 	return found, err
 }
 
-// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
+// Edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
 // members end.
-func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+func (a *Partition) Edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
 	err := a.Command(func(out *consumers.Commands) {
 		if now := a.state.Consumer(name); now != nil {
 			delete(a.fences, name) // a Kafka commit that is under way must not undo the change
@@ -107,7 +108,7 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 			look(now)
 		}
 		a.mu.Unlock()
-	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+	} else if err := a.Edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 		if a.seekLocked(now, s.Start, s.To, look(now)); now.Since != 0 && c.Partition == nil { // for the partitions that lack it
 			out.Since(s.Name, a.consumers.TimeOf(c.Start))
 		}

@@ -29,7 +29,7 @@ func (s *shop) joinPartly(stream string, partition uint32) int64 {
 	_, err := a.Configure(s.ctx, q, consume.Applicant{May: Operator(n).MayIndirectly})
 	s.is(err, nil)
 	s.tick()
-	page, err := n.Consumers.Save(s.ctx, st, partition, "")
+	page, err := n.Engine.Saver.Save(s.ctx, st, partition, "")
 	s.is(err, nil)
 	copied, err := saved.Decode(page.Consumers[0].Data)
 	s.is(err, nil)

@@ -1,9 +1,12 @@
 package consume
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
@@ -45,7 +48,7 @@ func (a *Partition) viewLocked(name string) *View {
 	if c == nil {
 		return nil
 	}
-	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *storedScope(st, c), PausedUntil: pausedUntil(st, c),
+	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *StoredScope(st, c), PausedUntil: pausedUntil(st, c),
 		Since: c.Since, OfDoor: ofDoor(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
 	if g := a.groups[name]; g != nil {
 		v.Members, v.Live = slices.Clone(g.members), len(g.members) > 0
@@ -55,6 +58,16 @@ func (a *Partition) viewLocked(name string) *View {
 
 func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
 	return c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
+}
+
+// NextUnfinished returns the first offset, from the given one on, that a consumer has not finished.
+func (a *Partition) NextUnfinished(name string, from uint64) uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if c := a.state.Consumer(name); c != nil {
+		return c.Next(from)
+	}
+	return from
 }
 
 // Replica returns the partition itself.
@@ -67,4 +80,20 @@ func (cs *Consumers) Led(yield func(*Partition) bool) {
 			return
 		}
 	}
+}
+
+// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
+func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
+	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
+		return nil, err
+	}
+	p, err := cs.replicas.Find(q.Stream, q.Partition)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return env.Overlaps(p.Stream(), f) }) {
+		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
+			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
+	}
+	return p, nil
 }

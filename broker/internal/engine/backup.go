@@ -34,7 +34,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		return out, err
 	}
 	for size := 0; len(out.Consumers) == 0; {
-		page, err := c.engine.consumers.Save(ctx, st, partition, after)
+		page, err := c.engine.Saver.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
 		}
@@ -78,7 +78,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err != nil {
 		return "", &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
 	}
-	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
+	if err := en.Saver.MayRestore(ctx, st, one, c.Applicant()); err != nil {
 		return "", err
 	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
@@ -96,7 +96,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
 		one.Since = 0 // as for a consumer that is created now
 	}
-	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
+	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
 		return "", err
 	}
 	return halted, c.restoreGroup(ctx, st, one)
@@ -124,7 +124,7 @@ func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, par
 	if err != nil || c.engine.Catalog.State().AllRead(cluster.FormatBackups) != nil { // then none was restored
 		return err
 	}
-	return c.engine.consumers.RemoveRestored(ctx, st, partition)
+	return c.engine.Saver.RemoveRestored(ctx, st, partition)
 }
 
 // byNumber returns a stream that is not deleted, if the client may do something with all its subjects.

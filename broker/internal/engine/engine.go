@@ -6,6 +6,9 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume/redrive"
+	"github.com/tidewire/tidewire/broker/internal/consume/saving"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -26,6 +29,10 @@ type Engine struct {
 	jobs      *upkeep.Jobs
 	placer    *placement.Placer
 
+	Offsets  *kafkaoffsets.Store
+	Saver    *saving.Saver
+	Redriver *redrive.Redriver
+
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
 
@@ -38,6 +45,7 @@ type Engine struct {
 // New returns the Engine of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
+	en.Offsets, en.Saver, en.Redriver = kafkaoffsets.New(cs, ps, rs), saving.New(cs, ps, rs), redrive.New(cs, ps, rs)
 	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -106,7 +106,7 @@ func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[
 		unknown := make(map[uint64]*cluster.Stream)
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {
-				return consume.NoLeader(p.Stream, p.Partition)
+				return kafkaoffsets.NoLeader(p.Stream, p.Partition)
 			}
 			unknown[p.Stream.ID] = p.Stream
 		}

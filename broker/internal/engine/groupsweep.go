@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -212,7 +213,7 @@ func (en *Engine) expireGroups(unused map[string]map[uint64]*cluster.Stream) {
 		all.Go(func() error {
 			offsets := offsetsIn(maps.Values(streams))
 			_ = en.removeOffsetsIf(en.Ctx, name, offsets, node, expired) // the next sweep tries again
-			if slices.ContainsFunc(offsets, func(o *consume.Offset) bool { return o.Found && o.Err == nil }) {
+			if slices.ContainsFunc(offsets, func(o *kafkaoffsets.Offset) bool { return o.Found && o.Err == nil }) {
 				en.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
 				en.guard.Audit.Acted(groupExpiry, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
 			}

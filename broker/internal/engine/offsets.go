@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -28,14 +29,14 @@ func (c *Caller) Applicant() consume.Applicant {
 		MayShare: c.MayShareGroup, Reserve: c.Reserve}
 }
 
-// FetchOffsets is consume.Consumers.FetchOffsets for the client and a Kafka group.
-func (c *Caller) FetchOffsets(ctx context.Context, id string, offsets []*consume.Offset) {
-	c.engine.consumers.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
+// FetchOffsets is kafkaoffsets.Store.Fetch for the client and a Kafka group.
+func (c *Caller) FetchOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) {
+	c.engine.Offsets.Fetch(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
 // AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
 // group's streams does not answer.
-func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, error) {
+func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Offset, error) {
 	name := importnames.GroupName(id)
 	if err := c.engine.confirmCoordinator(ctx); err != nil {
 		return nil, err
@@ -45,7 +46,7 @@ func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 		return nil, err
 	}
 	all := offsetsIn(maps.Values(stored[name]))
-	c.engine.consumers.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
+	c.engine.Offsets.Fetch(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
 			continue
@@ -54,22 +55,22 @@ func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 			return nil, o.Err
 		}
 	}
-	return slices.DeleteFunc(all, func(o *consume.Offset) bool { return !o.Found || o.Err != nil }), nil
+	return slices.DeleteFunc(all, func(o *kafkaoffsets.Offset) bool { return !o.Found || o.Err != nil }), nil
 }
 
 // offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
 // are being restored.
-func offsetsIn(streams iter.Seq[*cluster.Stream]) (all []*consume.Offset) {
+func offsetsIn(streams iter.Seq[*cluster.Stream]) (all []*kafkaoffsets.Offset) {
 	for _, st := range slices.SortedFunc(streams, func(a, b *cluster.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
 		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
-			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
+			all = append(all, &kafkaoffsets.Offset{Stream: st, Partition: uint32(i)})
 		}
 	}
 	return all
 }
 
 // readable returns the topics of the offsets that the client may read. The leaders refuse the others.
-func (c *Caller) readable(offsets []*consume.Offset) (topics []string) {
+func (c *Caller) readable(offsets []*kafkaoffsets.Offset) (topics []string) {
 	seen := make(map[uint64]bool)
 	for _, o := range offsets {
 		if !seen[o.Stream.ID] && c.Could(auth.Read, "", o.Stream.AllSubjects()...) {
@@ -92,12 +93,12 @@ func (en *Engine) confirmCoordinator(ctx context.Context) error {
 
 // CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
 // consumer counts for the client's quotas.
-func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*consume.Offset) error {
+func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*kafkaoffsets.Offset) error {
 	en, name, topics := c.engine, importnames.GroupName(r.Group), c.readable(offsets)
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	g, who := consume.Generation{Alone: r.Generation < 0}, c.Applicant()
+	g, who := kafkaoffsets.Generation{Alone: r.Generation < 0}, c.Applicant()
 	if err := en.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
 		g.Number, who.NameIsFree = t.commits, t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
@@ -108,7 +109,7 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	}); err != nil {
 		return err
 	}
-	g.Confirm = func(ctx context.Context, fenced []*consume.Offset) error {
+	g.Confirm = func(ctx context.Context, fenced []*kafkaoffsets.Offset) error {
 		if err := en.confirmCoordinator(ctx); err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 		})
 	}
 	var made func()
-	en.consumers.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
+	en.Offsets.Commit(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
 		made, err = c.Reserve(ctx, auth.Consumers, name)
 		return err
 	})
@@ -160,7 +161,7 @@ func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 }
 
 // noteStreams adds the streams of a commit to the record of its group.
-func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*consume.Offset) {
+func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*kafkaoffsets.Offset) {
 	name := importnames.GroupName(r.Group)
 	record, subscribed := cmp.Or(t.records[name], new(groupRecord)), slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
 	owner, claims := append(record.ownersOf(c.engine.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
@@ -193,9 +194,9 @@ func (c *Caller) DeleteGroup(ctx context.Context, id string) error {
 
 // DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
 // each offset is removed or has an Err.
-func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*consume.Offset) error {
+func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) error {
 	name, exists := importnames.GroupName(id), false
-	var unused []*consume.Offset
+	var unused []*kafkaoffsets.Offset
 	if err := c.engine.coordinate(func(t *tenure, _ time.Time) error {
 		exists = c.describe(t, name).State != coordinator.Empty
 		for _, o := range offsets {
@@ -219,7 +220,7 @@ func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*consum
 
 // removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
 // gets a line for each stream.
-func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*consume.Offset, inUse error) error {
+func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, inUse error) error {
 	topics := c.readable(offsets)
 	if err := c.May(auth.ChangeConsumer, ""); err != nil {
 		return err
@@ -248,11 +249,11 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*cons
 }
 
 // removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later commit.
-func (en *Engine) removeOffsetsIf(ctx context.Context, name string, offsets []*consume.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
+func (en *Engine) removeOffsetsIf(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
 	if err := en.coordinate(allowed); err != nil {
 		return err
 	}
-	en.consumers.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
+	en.Offsets.Remove(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
 		if err := en.confirmCoordinator(ctx); err != nil {
 			return err
 		}

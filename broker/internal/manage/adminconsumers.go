@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/redrive"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -16,6 +17,7 @@ import (
 // adminConsumers implements admin.Consumers.
 type adminConsumers struct {
 	*consumersPart
+	*redrive.Redriver
 	engine *engine.Engine
 }
 
@@ -26,7 +28,7 @@ type consumersPart = consume.Consumers
 func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	caller := a.engine.As(*calls.Caller(ctx))
 	for _, id := range change.Streams {
-		if st := a.Catalog.State().Streams[id]; st != nil {
+		if st := a.engine.Catalog.State().Streams[id]; st != nil {
 			if err := cmp.Or(caller.MayShareGroup(change.Name, st), a.CheckRoom(st, &change)); err != nil {
 				return nil, err
 			}

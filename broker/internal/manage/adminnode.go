@@ -47,7 +47,7 @@ type adminNode struct {
 func (a *adminNode) State() *cluster.State               { return a.manager.Catalog.State() }
 func (a *adminNode) Recoverer() (admin.Recoverer, error) { return a.manager.placer, nil }
 func (a *adminNode) Consumers() (admin.Consumers, error) {
-	return adminConsumers{a.manager.consumers, a.manager.engine}, nil
+	return adminConsumers{a.manager.consumers, a.manager.engine.Redriver, a.manager.engine}, nil
 }
 func (a *adminNode) Eraser() (admin.Erasures, error)   { return a, nil }
 func (a *adminNode) Confirm(ctx context.Context) error { return a.manager.confirmCatalog(ctx) }

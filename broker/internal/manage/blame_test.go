@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -81,7 +81,7 @@ func TestTextsThatReleasesRead(t *testing.T) {
 		`"pay": was deleted`: n.Replicas.GoneError(p),
 		`"pay" partition 0: offset 9 is above the high watermark`: p.BeyondError(9, 5),
 		` before it is due: its delay is `:                        neverDue,
-		`no leader of`:                                            consume.NoLeader(st, 0),
+		`no leader of`:                                            kafkaoffsets.NoLeader(st, 0),
 		`limit of open files`:                                     syscall.EMFILE,
 	} {
 		if told := env.ToWire(err); !strings.Contains(told.Message, text) || wire.AboutOldText(told.Message) != told.About {

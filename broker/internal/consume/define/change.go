@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -73,7 +74,7 @@ func (d *Definer) seek(ctx context.Context, r api.ConsumerChange, next *definiti
 	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
 	for _, st := range streams {
 		if r.Streams = append(r.Streams, st.ID); st.FromBackup() { // the backup may still bring offsets
-			return nil, consume.ErrRestoring(st)
+			return nil, refuse.Restoring(st)
 		}
 	}
 	start := d.pinned(r.Start)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -111,7 +112,7 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 		if sameFilters(from.Filters, to.Filters) {
 			from.Filters = to.Filters
 		}
-		if changes := consume.Differences(&from, to); changes != "" || from.Kind != to.Kind {
+		if changes := settings.Differences(&from, to); changes != "" || from.Kind != to.Kind {
 			c.Differed = "its partitions had different settings, and some have changed " + cmp.Or(changes, "the kind")
 		}
 	}

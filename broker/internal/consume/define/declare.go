@@ -8,6 +8,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -71,12 +73,12 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	var has *wire.ConsumerConfig
 	if len(x.old) > 0 {
 		has = &x.old[0].Config
-		x.changes = consume.Differences(has, &x.next.Config)
+		x.changes = settings.Differences(has, &x.next.Config)
 	}
 	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
-		return nil, consume.ErrWouldChange(x.q.Consumer, x.changes)
+		return nil, refuse.WouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
 		return nil, nil
 	}
@@ -94,7 +96,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 			return nil, err
 		}
 	}
-	if err := x.consumers.CheckDeadLetters(x.q, x.who, has, &x.next.Config); err != nil {
+	if err := settings.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, has, &x.next.Config); err != nil {
 		return nil, err
 	}
 	if has == nil && x.who.Intent == scope.ToJoin { // the member waits for each partition that it joins
@@ -142,11 +144,11 @@ func (x *declaration) merge() error {
 	for _, c := range x.old {
 		switch {
 		case c.Config.Kind != q.Config.Kind:
-			return consume.ErrOtherKind(c.Name, c.Config.Kind)
+			return refuse.OtherKind(c.Name, c.Config.Kind)
 		case q.Join != wire.JoinDeclare && !sameFilters(c.Config.Filters, q.Config.Filters):
-			return consume.ErrOtherFilters(q, c.Config.Filters)
+			return refuse.OtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
-			*q = *consume.WithoutSettings(q)
+			*q = *settings.KeepingAll(q)
 		}
 	}
 	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
@@ -161,14 +163,14 @@ func (x *declaration) merge() error {
 		if q.Config.Filters == nil || sameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
-		x.next.Config, x.next.Differed = consume.Merged(q, has, x.who.KeptSettings(q)), ""
+		x.next.Config, x.next.Differed = settings.Merged(q, has, x.who.Intent), ""
 		for _, c := range x.old[1:] {
 			x.next.Merged = append(append(x.next.Merged, c.ID), c.Merged...)
 			x.next.Moves, x.next.PausedUntil = append(x.next.Moves, c.Moves...), max(x.next.PausedUntil, c.PausedUntil)
 		}
 		slices.SortStableFunc(x.next.Moves, func(a, b definitions.Move) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
-	if err := consume.ValidSettings(q.Consumer, &q.Config); err != nil {
+	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
 		return err
 	}
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
@@ -249,15 +251,15 @@ func (x *declaration) checkMembers(s *survey) error {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
 		case !definitions.Subset(m.Filters, filters), removes && x.who.Intent == scope.ToJoin:
-			return consume.ErrInUse(x.q, name, m.Filters)
+			return refuse.InUse(x.q, name, m.Filters)
 		case m.Denied:
-			return consume.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
+			return refuse.Exists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
 				"give it that permission, or stop it first", name, x.q.Consumer, filters)
 		}
 	}
 	for _, r := range s.reports {
 		if r.Kafka && x.who.Intent == scope.ToUpdate {
-			return consume.ErrKafka(x.q.Consumer)
+			return refuse.Kafka(x.q.Consumer)
 		}
 	}
 	return nil
@@ -272,7 +274,7 @@ func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
 	}
 	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.FromBackup() && !s.complete(st)
 	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
-		return consume.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
+		return refuse.Undecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)
 	}
 	for _, r := range s.in(st) {
@@ -283,18 +285,18 @@ func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
 		if err := scope.Authorize(x.who.May, name, &v.Scope, nil); err != nil {
 			return err
 		}
-		switch changes := consume.Differences(&v.Config, &x.next.Config); {
+		switch changes := settings.Differences(&v.Config, &x.next.Config); {
 		case v.Dormant:
 		case x.who.Intent == scope.ToUpdate:
 			return definitions.ErrCollision(name, st.Name)
 		case v.Config.Kind != x.next.Config.Kind:
-			return consume.ErrOtherKind(name, v.Config.Kind)
+			return refuse.OtherKind(name, v.Config.Kind)
 		case changes != "" && x.who.Intent == scope.ToCreate:
-			return consume.ErrWouldChange(name, changes)
+			return refuse.WouldChange(name, changes)
 		case v.OfDoor:
-			return consume.ErrOfNATS(name, cmp.Or(changes, "its streams"))
+			return refuse.OfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !sameFilters(v.Config.Filters, x.q.Config.Filters):
-			return consume.ErrOtherFilters(x.q, v.Config.Filters)
+			return refuse.OtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -99,5 +100,5 @@ func sameFilters(a, b []string) bool { return definitions.Subset(a, b) && defini
 
 // errChanged tells the client of the admin API to find its consumer again.
 func errChanged(name string) error {
-	return consume.ErrUndecided("consumer %q was removed at the same time: repeat the call", name)
+	return refuse.Undecided("consumer %q was removed at the same time: repeat the call", name)
 }

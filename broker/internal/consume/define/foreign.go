@@ -6,6 +6,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -60,7 +62,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []st
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
 	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
-		return consume.ErrMayMerge(st)
+		return refuse.MayMerge(st)
 	}
 	return nil
 }
@@ -93,9 +95,9 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *cluster.Stream)
 			}
 		}
 		if len(next.Config.Filters) > wire.MaxStreamSubjects {
-			return nil, consume.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
+			return nil, refuse.Exists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
 		}
-		if changed = consume.Differences(&old.Config, &next.Config); changed == "" {
+		if changed = settings.Differences(&old.Config, &next.Config); changed == "" {
 			return nil, nil
 		}
 		return &change{Edit: state.Consumers.Edit(name, next), streams: []*cluster.Stream{st}}, nil

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/definitions"
@@ -69,7 +70,7 @@ func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.
 	}
 	for _, st := range unsurveyed(state) {
 		if limited := who.ByRules && !who.ReadsAll; limited || slices.Contains(reached, st) {
-			return consume.ErrMayExist(q.Consumer, reached[0])
+			return refuse.MayExist(q.Consumer, reached[0])
 		}
 	}
 	return nil

@@ -8,6 +8,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -51,7 +53,7 @@ func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant
 		err = scope.Authorize(who.May, q.Consumer, nil, wants)
 	}
 	if err == nil && p.Stream().FromBackup() {
-		err = consume.ErrRestoring(p.Stream())
+		err = refuse.Restoring(p.Stream())
 	}
 	return err
 }
@@ -103,7 +105,7 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 			return c, err
 		}
 	}
-	return nil, consume.ErrUndecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
+	return nil, refuse.Undecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
 		"`tidewire why` shows an administrator the cause", q.Consumer)
 }
 
@@ -114,7 +116,7 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	switch {
 	case table.Deleted(q.Consumer, q.ID) && !table.Expired(q.ID, q.Config.Expire),
 		c == nil && running && q.ID == 0 && q.Config.Expire == 0:
-		return nil, consume.ErrRemoved(q.Consumer)
+		return nil, refuse.Removed(q.Consumer)
 	case c == nil:
 		return nil, nil
 	}
@@ -125,19 +127,19 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
 	switch {
 	case c.Config.Kind != q.Config.Kind:
-		return nil, consume.ErrOtherKind(c.Name, c.Config.Kind)
+		return nil, refuse.OtherKind(c.Name, c.Config.Kind)
 	case q.Join != wire.JoinDeclare && !fits:
-		return nil, consume.ErrOtherFilters(q, c.Config.Filters)
+		return nil, refuse.OtherFilters(q, c.Config.Filters)
 	case reading == nil:
-		return nil, consume.ErrRemoved(c.Name)
+		return nil, refuse.Removed(c.Name)
 	case reading != c:
 		return nil, definitions.ErrCollision(c.Name, st.Name)
 	case running:
 		return c, nil
 	}
-	next := consume.Merged(q, &c.Config, who.KeptSettings(q))
+	next := settings.Merged(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
-	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
+	changes := q.Join == wire.JoinDeclare && settings.Differences(&c.Config, &next) != ""
 	if !same || changes || len(c.Without) > 0 {
 		return nil, nil
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -20,7 +20,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []st
 		}
 		d.Pause(time.Second / 4)
 	}
-	return consume.ErrMayMerge(st)
+	return refuse.MayMerge(st)
 }
 
 // checkCapture asks all nodes once. One partition answers for its stream.

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -76,7 +78,7 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 		}
 	})
 	if a.Changed(q.Consumer); err == nil && a.InCatalog(q.Consumer) { // the import may have missed the change
-		err = consume.ErrUpgraded(q.Consumer)
+		err = refuse.Upgraded(q.Consumer)
 	}
 	return p.changes, err
 }
@@ -92,7 +94,7 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 		return p, err
 	}
 	if behind := q.ID != 0 && d.Catalog.State().Consumers == nil; behind || a.InCatalog(q.Consumer) {
-		return p, consume.ErrUpgraded(q.Consumer)
+		return p, refuse.Upgraded(q.Consumer)
 	}
 	q.ID = 0
 	var has *wire.ConsumerConfig
@@ -103,13 +105,13 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 		has = &elsewhere[0].Config
 	}
 	if q.Join != wire.JoinDeclare && has != nil {
-		q = consume.WithoutSettings(q)
+		q = settings.KeepingAll(q)
 	}
 	if err := scope.Authorize(who.May, q.Consumer, uses, consume.ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
 	if st.FromBackup() {
-		return p, consume.ErrRestoring(st)
+		return p, refuse.Restoring(st)
 	}
 	for i := range elsewhere {
 		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
@@ -120,20 +122,20 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 		return p, identityError{err}
 	}
 	if has != nil {
-		p.config = consume.Merged(q, has, who.KeptSettings(q))
-		p.changes = consume.Differences(has, &p.config)
+		p.config = settings.Merged(q, has, who.Intent)
+		p.changes = settings.Differences(has, &p.config)
 	}
 	switch other := otherFilter(c, q); {
 	case p.changes != "" && who.Intent == scope.ToCreate:
-		err = consume.ErrWouldChange(q.Consumer, p.changes)
+		err = refuse.WouldChange(q.Consumer, p.changes)
 	case p.exists && who.Intent == scope.ToUpdate && c.Kafka:
-		err = consume.ErrKafka(q.Consumer)
+		err = refuse.Kafka(q.Consumer)
 	case other != nil:
-		err = consume.ErrInUse(q, other.Name, other.Filters)
+		err = refuse.InUse(q, other.Name, other.Filters)
 	case p.exists && p.changes != "" && c.OfDoor: // the door would go on with the settings in its note
-		err = consume.ErrOfNATS(q.Consumer, p.changes)
+		err = refuse.OfNATS(q.Consumer, p.changes)
 	case !p.ready():
-		err = d.consumers.CheckDeadLetters(q, who, has, &p.config)
+		err = settings.CheckDeadLetters(d.Catalog.State(), q, who.ByRules, has, &p.config)
 	}
 	switch {
 	case err != nil || p.exists:
@@ -168,12 +170,12 @@ func (e identityError) Unwrap() error { return e.error }
 func checkIdentity(q *wire.Consume, has *wire.ConsumerConfig, exists bool) error {
 	switch {
 	case q.Join == wire.JoinAgain && !exists && cmp.Or(has, &q.Config).Expire == 0:
-		return consume.ErrRemoved(q.Consumer)
+		return refuse.Removed(q.Consumer)
 	case has == nil:
 	case has.Kind != q.Config.Kind:
-		return consume.ErrOtherKind(q.Consumer, has.Kind)
+		return refuse.OtherKind(q.Consumer, has.Kind)
 	case q.Join != wire.JoinDeclare && !slices.Equal(has.Filters, q.Config.Filters):
-		return consume.ErrOtherFilters(q, has.Filters)
+		return refuse.OtherFilters(q, has.Filters)
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
@@ -50,12 +52,12 @@ func (d *Definer) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.C
 	}
 	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
 	// that the consumer is not new, or that it is paused.
-	keeps := q.Join != wire.JoinDeclare || who.KeptSettings(q) != 0
+	keeps := q.Join != wire.JoinDeclare || settings.Kept(q, who.Intent) != 0
 	inherits := q.Config.Kind == wire.KindQueue && keeps || q.Start.From != wire.FromFirst ||
 		d.Catalog.State().Uses(cluster.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
-			return nil, 0, consume.ErrMayExist(q.Consumer, here)
+			return nil, 0, refuse.MayExist(q.Consumer, here)
 		}
 	}
 	return found, since, nil

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 )
 
 // offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
@@ -16,11 +16,11 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 		c.fetchAllOffsets(req.Group, refusal, resp)
 		return
 	}
-	named, asked := c.namedOffsets(), make([][]*consume.Offset, len(req.Topics))
+	named, asked := c.namedOffsets(), make([][]*kafkaoffsets.Offset, len(req.Topics))
 	for i, t := range req.Topics {
 		for _, partition := range t.Partitions {
 			if refusal != nil {
-				asked[i] = append(asked[i], &consume.Offset{Partition: uint32(partition)})
+				asked[i] = append(asked[i], &kafkaoffsets.Offset{Partition: uint32(partition)})
 			} else if o, repeated := named.of(t.Topic, partition); !repeated {
 				asked[i] = append(asked[i], o)
 			}
@@ -48,14 +48,14 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 	}
 	for _, t := range resp.Topics { // version 1 has no code for the group
 		for i, p := range t.Partitions {
-			t.Partitions[i] = fetchedOffset(&consume.Offset{Partition: uint32(p.Partition)})
+			t.Partitions[i] = fetchedOffset(&kafkaoffsets.Offset{Partition: uint32(p.Partition)})
 			t.Partitions[i].ErrorCode = resp.ErrorCode
 		}
 	}
 }
 
 func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchResponse) {
-	var offsets []*consume.Offset
+	var offsets []*kafkaoffsets.Offset
 	if err == nil {
 		offsets, err = c.caller.AllOffsets(c.ctx, group)
 	}
@@ -69,7 +69,7 @@ func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchRe
 	}
 }
 
-func fetchedOffset(o *consume.Offset) kmsg.OffsetFetchResponseTopicPartition {
+func fetchedOffset(o *kafkaoffsets.Offset) kmsg.OffsetFetchResponseTopicPartition {
 	p := kmsg.OffsetFetchResponseTopicPartition{Partition: int32(o.Partition), Offset: -1, LeaderEpoch: noEpoch, Metadata: new("")}
 	if o.Found && o.Err == nil {
 		p.Offset, p.Metadata = int64(o.Next), &o.Metadata

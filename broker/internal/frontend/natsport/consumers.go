@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/cluster"
@@ -50,7 +51,7 @@ func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, i
 	if a.Catalog().StreamOf(subject) == nil {
 		return false, nil
 	}
-	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
+	batch, err := letters.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
 	if err == nil {
 		err = a.np.engine.Forward(ctx, subject, nil, batch, id[:])
 	}

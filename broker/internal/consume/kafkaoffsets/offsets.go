@@ -1,4 +1,8 @@
-package consume
+// Package kafkaoffsets stores the offsets of Kafka groups.
+//
+// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their offsets for them, at the leaders.
+// An offset is the floor of a consumer with positions that reads the whole stream.
+package kafkaoffsets
 
 import (
 	"context"
@@ -6,6 +10,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -15,8 +22,18 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their offsets for them, at the leaders.
-// An offset is the floor of a consumer with positions that reads the whole stream.
+// Store asks the leaders.
+type Store struct {
+	*env.Env
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+}
+
+// New returns the Store of a node.
+func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Store {
+	return &Store{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
+}
 
 // Offset is the position of a consumer in one partition.
 type Offset struct {
@@ -30,18 +47,15 @@ type Offset struct {
 	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
 }
 
-// MaxMetadataBytes is the limit of Offset.Metadata.
-const MaxMetadataBytes = 4 << 10
-
-// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
-func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
+// Fetch fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
+func (s *Store) Fetch(ctx context.Context, name string, offsets []*Offset, who consume.Applicant) {
+	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.FetchOffset}, Generation{}, offsets, who, nil)
 }
 
-// RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
+// Remove removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
 // again at the first record in single partitions.
-func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, g, offsets, who, nil)
+func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant) {
+	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.RemoveOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
 	for _, o := range offsets {
 		if o.Err != nil || !o.Found {
@@ -51,20 +65,20 @@ func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generatio
 			removed[o.Stream.ID] = make(map[uint32]bool)
 		}
 		if removed[o.Stream.ID][o.Partition] = true; len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
-			o.Err = cs.InCatalog.Leave(ctx, name, o.Stream)
+			o.Err = s.consumers.InCatalog.Leave(ctx, name, o.Stream)
 		}
 	}
 }
 
-// CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
+// Commit stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
-func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
+func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
+	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.CommitOffset}, g, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
-			err = cs.mayCommitNew(ctx, name, st, who)
+			err = s.mayCommitNew(ctx, name, st, who)
 			decided[st.ID] = err
 		}
 		if err != nil {
@@ -78,12 +92,12 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 }
 
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
-func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who Applicant) error {
+func (s *Store) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who consume.Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
-	found, err := cs.Definer(false).Holders(ctx, st, q, who)
+	found, err := s.consumers.Definer(false).Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
-		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
-			err = errTaken(name)
+		if err = scope.Authorize(who.May, name, consume.ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
+			err = consume.ErrTaken(name)
 		}
 	}
 	return err
@@ -92,22 +106,22 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.
 // openOffset is an Offset that has no final answer yet.
 type openOffset struct {
 	*Offset
-	judged *scope.Consumer // see offsetRequest
+	judged *scope.Consumer // see consume.OffsetRequest
 	ticket uint64
 }
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *cluster.Stream) error) {
+func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *cluster.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
-	if table := cs.Catalog.State().Consumers; table != nil && table.Named(r.Name) != nil {
-		r.Stamp = StampOf(cs.Catalog.State())
+	if table := s.Catalog.State().Consumers; table != nil && table.Named(r.Name) != nil {
+		r.Stamp = consume.StampOf(s.Catalog.State())
 	}
 	err := wire.ValidConsumerName(r.Name)
 	if err == nil {
-		err = cs.Catalog.State().AllRead(cluster.FormatCommits)
+		err = s.Catalog.State().AllRead(cluster.FormatCommits)
 	}
 	var open []*openOffset
 	for _, o := range offsets {
@@ -115,18 +129,18 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 		if o.Err = scope.Authorize(who.May, r.Name, nil, whole); o.Err != nil {
 			continue
 		}
-		if o.Err = err; len(o.Metadata) > MaxMetadataBytes {
-			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
+		if o.Err = err; len(o.Metadata) > consume.MaxMetadataBytes {
+			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: consume.MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), consume.MaxMetadataBytes)}
 		}
-		if o.Err == nil && r.Action == commitOffset {
-			o.Err = cs.UseFormat(cluster.FormatCommits)
+		if o.Err == nil && r.Action == consume.CommitOffset {
+			o.Err = s.UseFormat(cluster.FormatCommits)
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})
 		}
 	}
 	round := func() (again bool) {
-		answers := cs.askLeaders(ctx, r, open)
+		answers := s.askLeaders(ctx, r, open)
 		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayMake) })
 		open = g.confirm(ctx, open, answers)
 		return len(open) > 0
@@ -137,10 +151,10 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 }
 
 // resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
+func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *consume.OffsetAnswer, who consume.Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
 	if o.Found = a.Has != nil; o.Found {
 		has := *a.Has
-		if r.Action == fetchOffset {
+		if r.Action == consume.FetchOffset {
 			has = has.ToLook()
 		}
 		if o.Err = scope.Authorize(who.May, r.Name, &has, nil); o.Err != nil {
@@ -152,7 +166,7 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 		o.Err = a.Err
 		return a.Err.Bits&wire.ErrorRetriable == 0
 	case a.Done:
-		if o.Err, o.Changed = nil, a.Changed; r.Action == fetchOffset {
+		if o.Err, o.Changed = nil, a.Changed; r.Action == consume.FetchOffset {
 			o.Next, o.Metadata = a.Offset, string(a.Metadata)
 		}
 		return true
@@ -161,46 +175,46 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 			return true
 		}
 	}
-	o.judged, o.Err = a.Has, filterChanged(r.Name)
+	o.judged, o.Err = a.Has, refuse.FilterChanged(r.Name)
 	return false
 }
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
-func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*openOffset) map[*openOffset]*offsetAnswer {
-	led := cs.byLeader(ctx, open)
-	answers := make(map[*openOffset]*offsetAnswer, len(open))
-	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
+func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open []*openOffset) map[*openOffset]*consume.OffsetAnswer {
+	led := s.byLeader(ctx, open)
+	answers := make(map[*openOffset]*consume.OffsetAnswer, len(open))
+	for got := range peer.AskEach(ctx, s.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []consume.OffsetAnswer, err error) {
 		if to == "" {
 			return nil, raft.ErrNotLeader
 		}
 		request := r
 		for _, o := range led[to] {
-			q := offsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
-			if r.Action != fetchOffset {
+			q := consume.OffsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
+			if r.Action != consume.FetchOffset {
 				q.Offset, q.Metadata, q.Reads, q.Judged = o.Next, []byte(o.Metadata), o.Stream.AllSubjects(), o.judged
 			}
 			request.Parts = append(request.Parts, q)
 		}
-		if to == cs.Self {
-			return cs.offsetsHere(ctx, request)
+		if to == s.Self {
+			return s.consumers.OffsetsHere(ctx, request)
 		}
 		current := func(ctx context.Context) raft.ServerID { // the answer is of use while the server leads any of the partitions
-			now := cs.byLeader(ctx, led[to])
+			now := s.byLeader(ctx, led[to])
 			if now[to] != nil {
 				return to
 			}
 			return slices.Min(slices.Collect(maps.Keys(now)))
 		}
 		err = atleader.Await(ctx, to, current, func(ctx context.Context) error {
-			return cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
+			return s.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
 		})
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &offsetAnswer{Err: NoLeader(o.Stream, o.Partition)}
-			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
-				a.Err = cs.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
-			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].lacksPartition() {
+			a := &consume.OffsetAnswer{Err: NoLeader(o.Stream, o.Partition)}
+			if st := s.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
+				a.Err = s.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
+			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
 				a = &got.Reply[i]
 			}
 			answers[o] = a
@@ -210,12 +224,12 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 }
 
 // byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
-func (cs *Consumers) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
+func (s *Store) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
 	keys := make([]replica.Key, len(open))
 	for i, o := range open {
 		keys[i] = replica.Key{Stream: o.Stream.ID, Number: o.Partition}
 	}
-	leaders, led := cs.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]*openOffset)
+	leaders, led := s.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]*openOffset)
 	for i, o := range open {
 		led[leaders[keys[i]]] = append(led[leaders[keys[i]]], o)
 	}

@@ -1,10 +1,11 @@
-package consume
+package saving
 
 import (
 	"context"
 	"fmt"
-	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -18,12 +19,6 @@ import (
 // A stream gets its consumers from a backup after its records. Until the restore ends, no client can use a consumer
 // there, and none expires. Otherwise a worker that starts early would get the jobs whose acks are still to come.
 
-// ErrRestoring is the retriable error for that.
-func ErrRestoring(st *cluster.Stream) error {
-	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 2,
-		Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done", st.Name)}
-}
-
 // restoreRequest asks the leader of a partition to add a consumer, or to remove all.
 type restoreRequest struct {
 	Stream    uint64
@@ -33,15 +28,15 @@ type restoreRequest struct {
 }
 
 // MayRestore returns an error unless the client could have created this consumer in the stream.
-func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Consumer, who Applicant) error {
+func (s *Saver) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Consumer, who consume.Applicant) error {
 	if err := validRestored(c); err != nil {
 		return err
 	}
-	uses := storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
+	uses := consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" {
 		return err
 	}
-	state := cs.Catalog.State()
+	state := s.Catalog.State()
 	if table := state.Consumers; table != nil && !c.Committed && table.Reading(c.Name, st.ForConsumers()) == nil {
 		if err := table.CheckRoom(); err != nil {
 			return err
@@ -50,87 +45,84 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *cluster.Stream, c *save
 	if !who.ByRules || who.ReadsAll {
 		return nil
 	}
-	others, err := cs.Definer(false).Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	others, err := s.consumers.Definer(false).Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
-		err = scope.Authorize(who.May, c.Name, ScopeOf(&others[i]), nil)
+		err = scope.Authorize(who.May, c.Name, consume.ScopeOf(&others[i]), nil)
 	}
 	return err
 }
 
 func validRestored(c *saved.Consumer) error {
-	valid := kindNames[c.Config.Kind] != "" && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
-		len(c.Metadata) <= MaxMetadataBytes
+	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
+	valid := known && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
+		len(c.Metadata) <= consume.MaxMetadataBytes
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
-	return ValidSettings(c.Name, &c.Config)
+	return settings.Valid(c.Name, &c.Config)
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
-func (cs *Consumers) Restore(ctx context.Context, st *cluster.Stream, partition uint32, c *saved.Consumer) error {
-	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
+func (s *Saver) Restore(ctx context.Context, st *cluster.Stream, partition uint32, c *saved.Consumer) error {
+	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
 }
 
 // RemoveRestored removes all consumers from a partition of a stream that is being restored.
-func (cs *Consumers) RemoveRestored(ctx context.Context, st *cluster.Stream, partition uint32) error {
-	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
+func (s *Saver) RemoveRestored(ctx context.Context, st *cluster.Stream, partition uint32) error {
+	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
 }
 
-func (cs *Consumers) askRestore(ctx context.Context, st *cluster.Stream, r restoreRequest) error {
+func (s *Saver) askRestore(ctx context.Context, st *cluster.Stream, r restoreRequest) error {
 	var refused *wire.Error
-	if err := cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
+	if err := s.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
 		return err
 	}
 	return refused
 }
 
 // restoreHere answers peer.AskRestoreConsumer.
-func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
-	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
+func (s *Saver) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
+	p, err := s.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return nil, err
 	}
 	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
 		return nil, p.NotLeader()
 	}
-	switch a := Of(p); {
+	switch a := consume.Of(p); {
 	case !p.Stream().FromBackup():
 		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
 			"stream %q is not being restored: consumers can be restored only into a new stream", p.Stream().Name)}
 	case r.RemoveAll:
-		err = a.Command(func(out *consumers.Commands) {
-			for _, c := range a.state.Consumers() {
-				out.Remove(c.ID)
-			}
-		})
+		err = a.RemoveAll()
 	default:
-		err = a.restore(r.Consumer)
+		err = restore(a, r.Consumer)
 	}
 	if err != nil {
-		refused = cs.WireError(err)
+		refused = s.WireError(err)
 	}
 	return refused, nil
 }
 
-func (a *Partition) restore(data []byte) error {
+func restore(a *consume.Partition, data []byte) error {
 	c, err := saved.Decode(data)
 	if err != nil {
 		return err
 	}
-	end := a.part.High()
+	end := a.Replica().High()
 	c.Truncate(end)
 	if mark, ok := external.DecodeMark(c.Mark); ok {
 		c.Mark = mark.Below(end).Encode()
 	}
 	defer a.Claim(c.Name)()
-	has, _ := a.copyOf(c.Name)
-	if err = fitsRestored(has, c, a.part.Skipped()); err == nil && has == nil {
+	has, _ := a.Saved(c.Name)
+	if err = fitsRestored(has, c, a.Replica().Skipped()); err == nil && has == nil {
 		err = a.Command(c.Create)
 	}
 	if err != nil {
 		return err
 	}
-	return a.edit(c.Name, c.Advance)
+	return a.Edit(c.Name, c.Advance)
 }
 
 // mostUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists
@@ -141,7 +133,7 @@ const mostUnacked = 1 << 26
 func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
-		if has.Config.Kind != c.Config.Kind || Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+		if has.Config.Kind != c.Config.Kind || settings.Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
 		}
 		sum.Done = append(has.Done, c.Done...)

@@ -1,38 +1,20 @@
-package consume
+// Package settings has the rules about the settings of consumers that packages define and legacy share.
+package settings
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file has the rules about settings that both definers share.
-
-var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "a consumer group", wire.KindQueue: "a queue"}
-
-// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
-func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
-	if err := ValidSettings(q.Consumer, &q.Config); err != nil {
-		return nil, err
-	}
-	p, err := cs.replicas.Find(q.Stream, q.Partition)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return env.Overlaps(p.Stream(), f) }) {
-		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
-			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
-	}
-	return p, nil
-}
-
-// ValidSettings returns an error if the name or a subject of a consumer is not valid.
-func ValidSettings(name string, c *wire.ConsumerConfig) error {
+// Valid returns an error if the name or a subject of a consumer is not valid.
+func Valid(name string, c *wire.ConsumerConfig) error {
 	if err := wire.ValidConsumerName(name); err != nil {
 		return err
 	}
@@ -50,24 +32,24 @@ func ValidSettings(name string, c *wire.ConsumerConfig) error {
 	return checkLetterLoop(c)
 }
 
-// KeptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
-func (who *Applicant) KeptSettings(q *wire.Consume) wire.SettingBits {
-	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && who.Intent == scope.ToJoin {
+// Kept returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
+func Kept(q *wire.Consume, intent scope.Intent) wire.SettingBits {
+	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && intent == scope.ToJoin {
 		return all
 	}
 	return q.Keep
 }
 
-// WithoutSettings returns a copy of q that keeps all settings of its consumer.
-func WithoutSettings(q *wire.Consume) *wire.Consume {
+// KeepingAll returns a copy of q that keeps all settings of its consumer.
+func KeepingAll(q *wire.Consume) *wire.Consume {
 	q = new(*q)
 	q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
 	return q
 }
 
 // Merged returns the settings that an existing consumer has after a CONSUME.
-func Merged(q *wire.Consume, has *wire.ConsumerConfig, keep wire.SettingBits) wire.ConsumerConfig {
-	c := q.Config
+func Merged(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
+	c, keep := q.Config, Kept(q, intent)
 	if keep&wire.SettingAckWait != 0 {
 		c.AckWait = has.AckWait
 	}
@@ -115,15 +97,16 @@ func Differences(from, to *wire.ConsumerConfig) string {
 }
 
 // CheckDeadLetters returns an error if a queue cannot get the settings next by q. has is nil for a new queue.
-func (cs *Consumers) CheckDeadLetters(q *wire.Consume, who Applicant, has, next *wire.ConsumerConfig) error {
+// byRules says that clients may have different permissions.
+func CheckDeadLetters(catalog *cluster.State, q *wire.Consume, byRules bool, has, next *wire.ConsumerConfig) error {
 	dead := q.Config.DeadLetter
 	switch {
-	case next.DeadLetter != dead && who.ByRules && !env.CoversFilters(has.Filters, next.Filters):
+	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
 		// The client that chose the subject may be able to read the letters, but needed the permission only for the old filters.
-		return ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
+		return refuse.Exists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
 	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
-	case dead != "" && q.Join == wire.JoinDeclare && cs.Catalog.State().StreamOf(dead) == nil:
+	case dead != "" && q.Join == wire.JoinDeclare && catalog.StreamOf(dead) == nil:
 		return &wire.Error{Code: wire.CodeNoDeadLetters, About: wire.About{Subject: dead, Consumer: q.Consumer}, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	}

@@ -1,4 +1,5 @@
-package consume
+// Package redrive publishes dead letters again.
+package redrive
 
 import (
 	"bytes"
@@ -8,9 +9,12 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -33,6 +37,22 @@ const (
 	redriveBytes = 1 << 20
 )
 
+// Redriver redrives in the partitions that a node leads, and asks the other nodes.
+type Redriver struct {
+	*env.Env
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+	running   sync.Map // the partitions in which a redrive runs
+}
+
+// New returns the Redriver of a node.
+func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
+	s := &Redriver{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
+	peer.Handle(ps, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return s.redriveHere(ctx, &r), nil })
+	return s
+}
+
 // redriveAnswer is what one node says.
 type redriveAnswer struct {
 	api.Redriven
@@ -45,8 +65,8 @@ type redriveAnswer struct {
 }
 
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
-func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
-	state := cs.Catalog.State()
+func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
+	state := s.Catalog.State()
 	if err := state.AllRead(cluster.FormatRedrive); err != nil {
 		return out, err
 	}
@@ -56,9 +76,9 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject of dead letters", r.DeadLetter)}
 	}
 	led := make(map[uint32]bool)
-	for _, server := range cs.peers.Everyone(state) {
+	for _, server := range s.peers.Everyone(state) {
 		var did redriveAnswer
-		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
+		if failed := s.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
 			err = errors.Join(err, failed)
 			continue
 		}
@@ -75,13 +95,13 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
 		case r.Count <= 0 && !r.Check:
 			if !did.More {
-				cs.endRedrive(ctx, r)
+				s.endRedrive(ctx, r)
 			}
 			return out, nil
 		}
 	}
 	if len(led) == len(st.Partitions) {
-		cs.endRedrive(ctx, r)
+		s.endRedrive(ctx, r)
 		return out, nil // nodes that did not answer lead none of them
 	}
 	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
@@ -89,15 +109,15 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 }
 
 // redriveHere publishes dead letters of the partitions that this node leads.
-func (cs *Consumers) redriveHere(ctx context.Context, r *api.Redrive) (out redriveAnswer) {
+func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redriveAnswer) {
 	left := *r
-	for _, p := range cs.replicas.Partitions.All() {
+	for _, p := range s.replicas.Partitions.All() {
 		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
 		left.Count = r.Count - out.Published
-		if err := Of(p).redrive(ctx, &left, &out); err != nil {
+		if err := s.redrive(ctx, consume.Of(p), &left, &out); err != nil {
 			out.Error, out.Code = err.Error(), wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
 				out.Code, out.Bits, out.About = we.Code, we.Bits, we.About
@@ -115,19 +135,19 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *api.Redrive) (out redri
 }
 
 // redrive publishes dead letters of this partition, and adds what it did to out.
-func (a *Partition) redrive(ctx context.Context, r *api.Redrive, out *redriveAnswer) error {
-	if !a.redriving.TryLock() {
+func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Redrive, out *redriveAnswer) error {
+	if _, busy := s.running.LoadOrStore(a, true); busy {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
-	defer a.redriving.Unlock()
-	notes := redriveNote{Partition: a, name: a.noteName(r), check: r.Check, from: a.part.Start()}
+	defer s.running.Delete(a)
+	notes := redriveNote{Partition: a, name: noteName(a, r), check: r.Check, from: a.Replica().Start()}
 	if err := notes.begin(r); err != nil {
 		return err
 	}
 	published := 0
-	reader := a.part.Reader(notes.from)
+	reader := a.Replica().Reader(notes.from)
 	defer reader.Close()
-	high := a.part.High()
+	high := a.Replica().High()
 	for reader.Position() < high {
 		from := reader.Position()
 		chunk, err := reader.Next(high, redriveBytes)
@@ -146,11 +166,11 @@ func (a *Partition) redrive(ctx context.Context, r *api.Redrive, out *redriveAns
 		if reader.Position() == from {
 			break
 		}
-		letters, err := notes.letters(chunk, r)
+		found, err := notes.letters(chunk, r)
 		if err != nil {
 			return err
 		}
-		for _, l := range letters {
+		for _, l := range found {
 			switch {
 			case !l.wanted:
 				err = notes.upTo(l.offset)
@@ -161,7 +181,7 @@ func (a *Partition) redrive(ctx context.Context, r *api.Redrive, out *redriveAns
 				out.More = true
 				return notes.upTo(l.offset)
 			default:
-				if err := a.publishAgain(ctx, &l); err != nil {
+				if err := s.publishAgain(ctx, a, &l); err != nil {
 					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
 				}
 				published++
@@ -199,13 +219,13 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 			l.reason = string(h.Value)
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
-		case name == partHeader:
+		case name == letters.PartHeader:
 			part = string(h.Value)
-		case !letterHeaders[name]:
+		case !letters.Headers[name]:
 			headers = append(headers, h)
 		}
 	}
-	if consumer != r.Consumer || part == secondPart {
+	if consumer != r.Consumer || part == letters.SecondPart {
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
@@ -222,21 +242,21 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		value = slices.Concat(value, rest)
 	}
-	if part == firstPacked {
+	if part == letters.FirstPacked {
 		packed := replica.FirstRecord(value)
 		if l.wanted = packed != nil; !l.wanted {
 			return l, nil
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := BatchOf(l.subject, key, value, headers, rec.Time)
+	batch, err := letters.BatchOf(l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := placeOfLetter(slices.Collect(first.Headers))
+	place := letters.Place(slices.Collect(first.Headers))
 	reader := p.Reader(offset + 1)
 	defer reader.Close()
 	for high := p.High(); value == nil && reader.Position() < high; {
@@ -251,8 +271,10 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 		}
 		err = chunk.Records(func(rec *replica.Record) {
 			headers := slices.Collect(rec.Headers)
-			second := slices.ContainsFunc(headers, func(h wire.Header) bool { return string(h.Name) == partHeader && string(h.Value) == secondPart })
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && placeOfLetter(headers) == place {
+			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
+				return string(h.Name) == letters.PartHeader && string(h.Value) == letters.SecondPart
+			})
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letters.Place(headers) == place {
 				value = append([]byte{}, rec.Value...)
 			}
 		})
@@ -264,30 +286,28 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 }
 
 // publishAgain publishes a letter, unless that was done before.
-func (a *Partition) publishAgain(ctx context.Context, l *letter) error {
+func (s *Redriver) publishAgain(ctx context.Context, a *consume.Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
-	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.part.Stream().ID, a.part.Number, l.offset, l.stored))
-	return a.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.Replica().Stream().ID, a.Replica().Number, l.offset, l.stored))
+	return s.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 
 // redriveNote notes which letters were published again.
 type redriveNote struct {
-	*Partition
+	*consume.Partition
 	name  string // of the queue that remembers them
 	check bool   // note nothing
 	from  uint64 // the records from here on are not noted yet
 }
 
 // noteName returns the name of the queue that remembers the letters of r.
-func (a *Partition) noteName(r *api.Redrive) string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	ours := func(c *consumers.Consumer) bool {
+func noteName(a *consume.Partition, r *api.Redrive) string {
+	ours := func(c *consume.View) bool {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	}
 	plain := r.Consumer + redriveSuffix
 	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), redriveSuffix)
-	if c := a.state.Consumer(plain); ours(a.state.Consumer(hashed)) || c != nil && !ours(c) {
+	if c := a.View(plain); ours(a.View(hashed)) || c != nil && !ours(c) {
 		return hashed
 	}
 	return plain
@@ -296,14 +316,11 @@ func (a *Partition) noteName(r *api.Redrive) string {
 // begin makes the queue that remembers, unless there is one.
 func (n *redriveNote) begin(r *api.Redrive) error {
 	defer n.Claim(n.name)()
-	n.mu.Lock()
-	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
+	c := n.View(n.name)
+	used := c != nil && c.Live
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
 	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
-	if c != nil {
-		n.from = max(n.from, c.Floor)
-	}
-	n.mu.Unlock()
+	n.from = n.NextUnfinished(n.name, n.from)
 	switch {
 	case !ours: // it has passed over the letters, and the caller may not have the right to move it
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
@@ -312,7 +329,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
-	case c == nil && !n.check:
+	case (c == nil || c.Dormant) && !n.check:
 		return n.Command(func(out *consumers.Commands) {
 			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
 		})
@@ -326,7 +343,7 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter
 	err = chunk.Records(func(rec *replica.Record) {
 		if offset := rec.Offset; failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
 			var l *letter
-			if l, failed = letterOf(n.part, offset, rec.Record, r); l != nil {
+			if l, failed = letterOf(n.Replica(), offset, rec.Record, r); l != nil {
 				l.stored = rec.Stored
 				all = append(all, *l)
 			}
@@ -336,10 +353,7 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter
 }
 
 func (n *redriveNote) published(offset uint64) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	c := n.state.Consumer(n.name)
-	return c != nil && c.Next(offset) != offset
+	return n.NextUnfinished(n.name, offset) != offset
 }
 
 // upTo notes all records below the offset that are not noted yet.
@@ -349,9 +363,21 @@ func (n *redriveNote) upTo(to uint64) error {
 	if n.check || r.Start >= r.End {
 		return nil
 	}
-	return n.Command(func(out *consumers.Commands) {
-		if c := n.state.Consumer(n.name); c != nil && c.Next(r.Start) < r.End { // command holds mu
+	return n.Edit(n.name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.Next(r.Start) < r.End {
 			out.Done(c.ID, r)
 		}
 	})
+}
+
+// endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none.
+func (s *Redriver) endRedrive(ctx context.Context, r api.Redrive) {
+	if r.Check {
+		return
+	}
+	r.Check, r.Reason, r.Subject = true, "", ""
+	if left, err := s.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
+		return
+	}
+	s.consumers.NoteRedriven(ctx, r)
 }

@@ -1,0 +1,93 @@
+// Package letters has the format of dead letters.
+package letters
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Headers are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
+var Headers = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, PartHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
+
+// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
+// If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
+const (
+	PartHeader  = "Tidewire-Part"
+	firstPart   = "1/2"
+	FirstPacked = "1/2 batch"
+	SecondPart  = "2/2"
+)
+
+// Header returns a header of a record.
+func Header(name, value string) wire.Header {
+	return wire.Header{Name: []byte(name), Value: []byte(value)}
+}
+
+// Batches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+func Batches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
+	var own []wire.Header
+	for h := range rec.Headers {
+		// A record has Headers if it was a dead letter before, and was published again. Its times are over with the letter.
+		if name := string(h.Name); !Headers[name] && name != wire.TTLHeader && name != wire.DelayHeader {
+			own = append(own, h)
+		}
+	}
+	whole, err := BatchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
+	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
+		return [][]byte{whole}, err
+	}
+	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
+	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
+	longKey := len(rec.Key) > wire.MaxBatch/4
+	ownKeys := longKey || to != nil && to.KeepLatest != 0
+	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
+		key, headers := rec.Key, slices.Concat(own, origin, []wire.Header{Header(PartHeader, which)})
+		if ownKeys && which != firstPart {
+			key = []byte(Place(origin) + " " + which)
+			if !longKey {
+				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
+			}
+		}
+		return BatchOf(subject, key, value, headers, rec.Time)
+	}
+	value := rec.Value
+	first, err := part(firstPart, value[:len(value)/2], own)
+	if err != nil {
+		if value, err = BatchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+			first, err = part(FirstPacked, value[:len(value)/2], nil)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	second, err := part(SecondPart, value[len(value)/2:], nil)
+	return [][]byte{first, second}, err
+}
+
+// Place returns a text that says where a dead letter with these headers comes from.
+func Place(headers []wire.Header) string {
+	var place []string
+	for _, h := range headers {
+		switch string(h.Name) {
+		case "Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Consumer":
+			place = append(place, string(h.Value))
+		}
+	}
+	return strings.Join(place, "/")
+}
+
+// BatchOf returns a batch of one record.
+func BatchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(subject, key, value, headers, time); err != nil {
+		return nil, err
+	}
+	return b.Finish(0, false), nil
+}

@@ -1,0 +1,52 @@
+package consume
+
+import (
+	"encoding/json"
+
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/saved"
+)
+
+// NamesAfter returns the sorted names of the consumers that follow a name.
+func (a *Partition) NamesAfter(after string) (names []string, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.leads || a.inheriting {
+		return nil, a.part.NotLeader()
+	}
+	for _, c := range a.state.Consumers() {
+		if c.Name > after {
+			names = append(names, c.Name)
+		}
+	}
+	return names, nil
+}
+
+// Saved returns a consumer with its scope, or nil.
+func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st, c := a.part.Stream(), a.state.Consumer(name)
+	if c == nil {
+		return nil, nil
+	}
+	s := saved.Of(c)
+	if s.PausedUntil <= nowMs() { // older builds cannot read a backup with a pause
+		s.PausedUntil = 0
+	}
+	var settings struct{ Config struct{ Name string } }
+	if note := doorNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
+		s.Note = settings.Config.Name + " " + note
+	}
+	return s, StoredScope(st, c)
+}
+
+// RemoveAll removes all consumers from a partition that is being restored.
+func (a *Partition) RemoveAll() error {
+	return a.Command(func(out *consumers.Commands) {
+		for _, c := range a.state.Consumers() {
+			out.Remove(c.ID)
+		}
+	})
+}

@@ -1,0 +1,87 @@
+// Package saving copies the consumers of a partition into a backup, and back. The catalog imports them after the restore.
+package saving
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Saver saves and restores consumers at the leaders.
+type Saver struct {
+	*env.Env
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+}
+
+// New returns the Saver of a node.
+func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Saver {
+	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs}
+	peer.Handle(ps, peer.AskSave, s.saveHere)
+	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
+	return s
+}
+
+// savePageBytes is the size after which a page takes no further consumer.
+const savePageBytes = 1 << 20
+
+// saveRequest asks the leader of a partition for its consumers, in the order of their names.
+type saveRequest struct {
+	Stream    uint64
+	Partition uint32
+	After     string
+	Stamp     consume.Stamp `json:",omitzero"`
+}
+
+// Page has consumers of one partition, for a backup.
+type Page struct {
+	Consumers []Consumer
+	More      bool
+	Removals  uint64 // see erase.State.Revision
+}
+
+// Consumer is a consumer in the encoding of package saved.
+type Consumer struct {
+	Name  string
+	Scope scope.Consumer
+	Data  []byte
+}
+
+// Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
+func (s *Saver) Save(ctx context.Context, st *cluster.Stream, partition uint32, after string) (page Page, err error) {
+	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, consume.StampOf(s.Catalog.State())}, &page)
+	return page, err
+}
+
+// saveHere answers peer.AskSave.
+func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err error) {
+	p, err := s.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return page, err
+	}
+	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || consume.Of(p).AwaitCatalog(ctx, "") != nil {
+		return page, p.NotLeader()
+	}
+	page.Removals = p.Erasures.Revision()
+	if p.Erasures.Unfinished() {
+		s.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
+	}
+	a := consume.Of(p)
+	names, err := a.NamesAfter(r.After)
+	size := 0
+	for _, name := range names {
+		if page.More = size >= savePageBytes; page.More {
+			break
+		}
+		if c, uses := a.Saved(name); c != nil {
+			data := c.Encode()
+			page.Consumers, size = append(page.Consumers, Consumer{name, *uses, data}), size+len(data)
+		}
+	}
+	return page, err
+}
