@@ -29,6 +29,7 @@ type consumeConfig struct {
 	handover    time.Duration // RebalanceTimeout
 	window      int
 	fixed       bool // Window was given
+	prefetch    bool // it was given as Prefetch
 	manual      bool
 	recordTime  time.Duration
 	maxInFlight int
@@ -76,6 +77,13 @@ func SessionTime(d time.Duration) MemberOption {
 // if that is longer. Nodes of version 0.2.0 use the SessionTime.
 func RebalanceTimeout(d time.Duration) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.handover = d })
+}
+
+// Prefetch sets how many bytes of records the nodes may send before the application has taken them, over all partitions.
+// Each node can exceed its part by one batch. Paused partitions can hold as much again. Default 4 MiB, which grows up to
+// 16 MiB while the round trip limits the application. Nodes of version 0.2.0 can exceed it by a batch for each partition.
+func Prefetch(bytes int) MemberOption {
+	return memberFunc(func(c *consumeConfig) { c.window, c.fixed, c.prefetch = bytes, true, true })
 }
 
 // ExpireAfter makes the cluster forget the consumer or queue when no application has used it for this time. By default
@@ -163,6 +171,7 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
 	check(c.handover == 0 || c.handover >= time.Second && inRange(c.handover), "RebalanceTimeout: %v is below 1s or too long", c.handover)
+	check(!c.prefetch || c.window > 0, "Prefetch: %d bytes: it must be at least 1", c.window)
 	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
 	check(c.join == wire.JoinDeclare || c.given == 0, "AsStored: it changes no setting, so leave the settings out")
 	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)

@@ -126,6 +126,9 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 		p.m.changedLocked()
 		p.c.noteChangeLocked()
 		return nil
+	case o.Change == wire.OwnershipRewound && s.rewinds > 0:
+		s.rewinds--
+		return nil
 	case o.Change == wire.OwnershipLost && !p.owned:
 		p.fenceLocked()
 		p.m.changedLocked()
@@ -158,6 +161,9 @@ func (p *consumerPart) records(s *memberSession, f wire.Frame) (*delivered, erro
 	}
 	if !p.owned || p.recalled {
 		return nil, protocolError("RECORDS of a partition that the member does not have")
+	}
+	if s.rewinds > 0 {
+		return nil, nil
 	}
 	s.noteRunsLocked(d)
 	p.received = max(p.received, d.header.Next)

@@ -78,7 +78,7 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 	if features&wire.FeatureSettings == 0 || q.Join != wire.JoinDeclare {
 		q.Keep = 0
 	}
-	if features&wire.FeatureRejoin == 0 {
+	if q.Shared = features&wire.FeatureRejoin != 0; !q.Shared {
 		q.Rebalance = 0
 	}
 	p.kind.ask(&q)

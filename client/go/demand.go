@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -43,9 +45,9 @@ func (q *Queue) stopWanting(n int) {
 	if q.wanted -= n; q.wanted > 0 {
 		return
 	}
-	for _, s := range m.sessionsLocked() {
-		if p := s.p.kind.(*queuePart); p.asked > 0 {
-			p.askForLocked(0)
+	for _, a := range m.allowances {
+		if a.asked > 0 {
+			a.askForLocked(0)
 		}
 	}
 	q.returnAllLocked()
@@ -71,33 +73,76 @@ func (q *Queue) returnAllLocked() {
 	}
 }
 
-// askLocked asks the partitions for the records that the application waits for and that have not arrived. Nobody knows
-// which partition has records, so each gets an equal part of the question, and at least 1.
+// askLocked asks the nodes for the records that the application waits for and that have not arrived. Nobody knows
+// which node has records, so each gets an equal part of the question, and at least 1.
 func (q *Queue) askLocked() {
 	missing := q.wanted - q.left
 	for i := range q.m.queue {
 		missing -= q.m.queue[i].count
 	}
-	sessions := q.m.sessionsLocked()
-	if missing <= 0 || q.paused || len(sessions) == 0 {
+	nodes := q.m.allowances
+	if missing <= 0 || q.paused || len(nodes) == 0 {
 		return
 	}
-	share := (missing + len(sessions) - 1) / len(sessions)
-	for _, s := range sessions {
-		if p := s.p.kind.(*queuePart); 2*p.asked <= share {
-			p.askForLocked(share - p.asked)
+	if q.favorLocked(); q.favored != nil {
+		nodes = []*allowance{q.favored}
+	}
+	share := (missing + len(nodes) - 1) / len(nodes)
+	for _, a := range nodes {
+		if 2*a.asked <= share {
+			a.askForLocked(share - a.asked)
 		}
 	}
 }
 
-// askForLocked asks for n more records. With 0, the node sends none of those that it was asked for.
-func (p *queuePart) askForLocked(n int) {
-	p.session.cn.out.add(wire.Credit{Bytes: p.owed, OnDemand: true, Records: uint32(n)}.AppendTo(nil, p.session.corr))
-	p.session.cn.out.writeSoon()
-	if p.owed = 0; n == 0 {
-		p.asked = 0
+const (
+	// mostUnused is how many frames of a node may come too late in a row, before the worker favors that node.
+	mostUnused = 4
+	// headStart is how long a favored node may take to answer, besides two round trips.
+	headStart = 10 * time.Millisecond
+)
+
+// favorLocked lets a node whose records always come too late answer alone, for a moment. Otherwise a worker would get
+// records only from the nearest node, as long as that has some.
+func (q *Queue) favorLocked() {
+	if q.favored != nil && len(q.favored.sessions) > 0 {
+		return
 	}
-	p.asked += n
+	q.favored = nil
+	a := slices.MaxFunc(q.m.allowances, func(a, b *allowance) int { return a.unused - b.unused })
+	if a.unused < mostUnused || !a.cn.sharesBudgets() {
+		return
+	}
+	q.favored, a.unused = a, 0
+	time.AfterFunc(headStart+2*a.cn.roundTrip(), func() {
+		q.m.mu.Lock()
+		defer q.m.mu.Unlock()
+		if q.favored == a {
+			q.favored = nil
+			q.askLocked()
+		}
+	})
+}
+
+// restateDemandLocked tells a node what the worker wants, whatever it was asked for before.
+func (q *Queue) restateDemandLocked(a *allowance) {
+	if !q.onDemand && !q.paused {
+		a.askForLocked(wire.NoDemandLimit)
+		return
+	}
+	if a.askForLocked(0); q.onDemand {
+		q.askLocked()
+	}
+}
+
+// askForLocked asks for n more records. With 0, the node sends none of those that it was asked for.
+func (a *allowance) askForLocked(n int) {
+	p := a.sessions[0].p.kind.(*queuePart)
+	a.sendLocked(wire.Credit{Bytes: p.owed, OnDemand: true, Records: uint32(n)})
+	if p.owed = 0; n == 0 {
+		a.asked = 0
+	}
+	a.asked += n
 }
 
 // demandedLocked handles a frame of a queue that has OnDemand or is paused. If the application does not wait for the
@@ -114,7 +159,10 @@ func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, 
 			return nil, err
 		}
 	}
-	p.asked = max(0, p.asked-d.count)
+	a := s.allowance
+	if a.asked, a.unused = max(0, a.asked-d.count), a.unused+1; p.q.favored == a {
+		p.q.favored = nil
+	}
 	if p.q.wanted > 0 && !p.q.paused {
 		return d, nil
 	}

@@ -27,7 +27,7 @@ const (
 	// defaultRebalance is how long a member may keep a partition for which another member waits.
 	defaultRebalance = time.Minute
 	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have
-	// thousands of idle consumers. A frame may exceed it. As long as the application reads, the credit doubles.
+	// thousands of idle consumers. A frame may exceed it. As long as the application reads, the credit grows.
 	firstCredit = 4 << 10
 )
 
@@ -59,6 +59,9 @@ type member struct {
 	wake    chan struct{}
 	done    chan struct{} // closed with err
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
+
+	allowances []*allowance // of the sessions that are ready
+	polling    int          // calls of Fetch that wait for answers to POLL; each frame with records is a change for them
 
 	declaration
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -21,8 +20,7 @@ type memberSession struct {
 	ready      bool   // the node has accepted the member
 	paused     bool   // the node knows of a pause
 	told       bool   // STORED has come
-	granted    int64  // how many bytes the node may send ahead
-	most       int64  // up to which granted grows
+	rewinds    int    // unanswered OwnershipRewound; the records that arrive meanwhile come again
 	uncredited int64  // processed bytes for which the node has no new credit yet
 	sent       uint64 // how many CONSUMED were sent
 	answered   uint64 // how many of them were settled
@@ -31,7 +29,7 @@ type memberSession struct {
 	end        uint64 // the offset after that record
 	polls      uint64 // the number of the last POLL that was sent
 	polled     uint64 // and of the last one that was answered
-	gauge      link.Gauge
+	allowance  *allowance
 	parked     []delivered // frames of a paused partition; they come before those in member.queue
 
 	// Of a queue, from CLAIMED.
@@ -47,7 +45,8 @@ func (p *memberPart) openOn(cn *conn) error {
 	if cn.welcome.Features&m.needs != m.needs {
 		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s does not know OnDemand: upgrade it", cn.address)}
 	}
-	s := &memberSession{p: p, cn: cn, result: make(chan error, 1)}
+	own := &allowance{m: m, cn: cn}
+	s := &memberSession{p: p, cn: cn, allowance: own, result: make(chan error, 1)}
 	m.mu.Lock()
 	if s.awaitTurnLocked(); m.err != nil {
 		m.mu.Unlock()
@@ -57,19 +56,18 @@ func (p *memberPart) openOn(cn *conn) error {
 		m.mu.Unlock()
 		return errStoredUnknown
 	}
-	s.most = max(m.window/int64(len(m.parts)), firstCredit)
 	cn.mu.Lock()
 	limit := cn.welcome.CreditLimit
-	s.granted = min(firstCredit, int64(min(limit, 1<<62))-cn.credit)
+	own.granted = min(firstCredit, int64(min(limit, 1<<62))-cn.credit)
 	var err error
-	if s.granted < 1 {
+	if own.granted < 1 {
 		err = &Error{
 			Code:    wire.CodeLimit,
 			Message: fmt.Sprintf("the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or use another client", limit),
 			Value:   limit,
 		}
 	} else if s.corr, err = cn.openLocked(s); err == nil {
-		cn.credit += s.granted
+		cn.credit += own.granted
 		if cn.session == 0 || m.ask.Session < cn.session {
 			cn.session = m.ask.Session
 		}
@@ -81,7 +79,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 	s.live = true
 	p.session = s
-	q := p.consumeLocked(cn.welcome.Features, uint64(s.granted))
+	q := p.consumeLocked(cn.welcome.Features, uint64(own.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
 	cn.out.writeNow()
@@ -112,6 +110,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			m.joined = true
 			_, at := s.p.stream.placeOf(s.p.number)
 			s.p.stream.setLeader(s.p.number, cn.welcome.Node, at.epoch)
+			s.joinAllowanceLocked()
 			s.p.kind.joined(s)
 			m.changedLocked()
 		}
@@ -119,7 +118,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	case !s.ready:
 	case (f.Op == wire.OpRecords) == (m.ask.Config.Kind == wire.KindPositions) && (f.Op == wire.OpRecords || f.Op == wire.OpDeliver):
-		if s.frames++; s.polled < s.polls {
+		if s.frames++; m.polling > 0 {
 			m.changedLocked()
 		}
 		return s.recordsLocked(f, own)
@@ -218,26 +217,6 @@ func (s *memberSession) noteRunsLocked(d *delivered) {
 	s.end, s.p.valid = max(s.end, d.header.Next), max(s.p.valid, uint64(s.newest))
 }
 
-// creditLocked counts bytes as processed. When half of what the node may send is processed, it gives the node new credit, and more than before.
-func (s *memberSession) creditLocked(size int64) {
-	if m := s.p.m; s.live && s.granted >= s.most && s.gauge.Limits(size, s.granted, s.cn.roundTrip()) &&
-		s.cn.widen(s.granted, 2*s.granted*int64(len(m.parts)), m.room) {
-		s.uncredited += s.granted
-		s.granted *= 2
-	}
-	if s.uncredited += size; !s.live || s.uncredited*2 < s.granted {
-		return
-	}
-	s.cn.mu.Lock()
-	more := max(0, min(s.granted, s.most-s.granted, int64(min(s.cn.welcome.CreditLimit, 1<<62))-s.cn.credit))
-	s.cn.credit += more
-	s.cn.mu.Unlock()
-	s.granted += more
-	s.cn.out.add(wire.Credit{Bytes: uint64(s.uncredited + more)}.AppendTo(nil, s.corr))
-	s.cn.out.writeSoon()
-	s.uncredited = 0
-}
-
 // consumedLocked sends what has become of records.
 func (s *memberSession) consumedLocked(c wire.Consumed) {
 	s.addConsumedLocked(c)
@@ -293,7 +272,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 	live := s.live
 	if live {
 		s.detachLocked(e.Code == wire.CodeFenced)
-		s.cn.releaseCredit(s.granted)
+		s.leaveAllowanceLocked()
 	}
 	s.cn.end(s.corr)
 	why := error(err)
@@ -316,7 +295,7 @@ func (s *memberSession) lost(_ *conn, err error) {
 	live := s.live
 	if live {
 		s.detachLocked(!s.ready) // the node may have accepted the member, and told it that it has lost its place
-		s.cn.releaseCredit(s.granted)
+		s.leaveAllowanceLocked()
 	}
 	if !s.ready {
 		s.result <- err
@@ -342,7 +321,7 @@ func (s *memberSession) detachLocked(fenced bool) {
 func (s *memberSession) unsubscribeLocked(fenced bool) {
 	s.detachLocked(fenced) // before UNSUBSCRIBE: the application must get no more records once the node can give them to another
 	s.cn.sendClose(wire.OpUnsub, s.corr)
-	s.cn.releaseCredit(s.granted) // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
+	s.leaveAllowanceLocked() // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
 }
 
 // restartLocked makes the member join again in this partition.
@@ -359,6 +338,9 @@ func (s *memberSession) requeueLocked(frames ...delivered) {
 		return
 	}
 	m := s.p.m
+	for i := range s.parked {
+		s.allowance.parked -= int64(len(s.parked[i].runs))
+	}
 	m.queue, s.parked = slices.Concat(frames, s.parked, m.queue), nil
 	for i := range frames { // their first reading has given the credit, and the application may have kept records
 		d := &m.queue[i]
@@ -367,9 +349,14 @@ func (s *memberSession) requeueLocked(frames ...delivered) {
 	m.signalLocked()
 }
 
-// dropLocked removes the session's frames from the queue.
+// dropLocked removes the session's frames.
 func (s *memberSession) dropLocked() {
 	s.requeueLocked()
+	s.dropQueuedLocked()
+}
+
+// dropQueuedLocked removes those that are not parked.
+func (s *memberSession) dropQueuedLocked() {
 	s.p.m.queue = slices.DeleteFunc(s.p.m.queue, func(d delivered) bool {
 		if d.session != s || d.err != nil {
 			return false

@@ -264,7 +264,7 @@ func FromPositions(positions []Position) SubscribeOption {
 //
 // Without this option, the window grows up to 16 MiB while the round trip to the node limits the reader.
 //
-// The result is also a ConsumerOption and a QueueOption, after a type assertion.
+// Consumer groups and queues have Prefetch. After a type assertion, the result works as that option too.
 func Window(bytes int) SubscribeOption { return windowOption(bytes) }
 
 type windowOption int

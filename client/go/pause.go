@@ -54,7 +54,8 @@ func (c *Consumer) changePauses(change func(*pauses)) {
 	}
 }
 
-// tellPausedLocked keeps the node from taking a paused member for one that hangs.
+// tellPausedLocked keeps the node from taking a paused member for one that hangs, and frees the budget for other
+// partitions.
 func (s *memberSession) tellPausedLocked(paused bool) {
 	if s.paused != paused && s.live && s.cn.welcome.Features&wire.FeaturePaused != 0 {
 		s.paused = paused
@@ -63,15 +64,14 @@ func (s *memberSession) tellPausedLocked(paused bool) {
 	}
 }
 
-// parkLocked takes the frames of paused partitions off the front of the queue. The node gets no credit for them, so it
-// stops sending.
+// parkLocked takes the frames of paused partitions off the front of the queue. The node gets no credit for them.
 func (c *Consumer) parkLocked() {
 	for m := c.m; len(m.queue) > 0 && m.queue[0].err == nil; {
 		s := m.queue[0].session
 		if !c.paused.has(s.p.kind.(*consumerPart)) {
 			return
 		}
-		s.parked = append(s.parked, m.takeLocked())
+		s.parkLocked(m.takeLocked())
 	}
 }
 
@@ -83,8 +83,10 @@ func (q *Queue) Pause() {
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
 	q.paused = true
+	for _, a := range q.m.allowances {
+		a.askForLocked(0)
+	}
 	for _, s := range q.m.sessionsLocked() {
-		s.p.kind.(*queuePart).askForLocked(0)
 		s.tellPausedLocked(true)
 	}
 	q.returnAllLocked()
@@ -104,7 +106,7 @@ func (q *Queue) Resume() {
 		q.askLocked()
 		return
 	}
-	for _, s := range q.m.sessionsLocked() {
-		s.p.kind.(*queuePart).askForLocked(wire.NoDemandLimit)
+	for _, a := range q.m.allowances {
+		a.askForLocked(wire.NoDemandLimit)
 	}
 }

@@ -52,6 +52,8 @@ type Queue struct {
 	idle    bool        // the client has given records back, and the application has not asked for one since
 	late    int         // answers since the last Flush that the nodes refused, or that may not be stored
 	timer   *time.Timer // gives back records that wait too long; nil: there are none
+
+	favored *allowance // with onDemand: only this node is asked at present; see favorLocked
 }
 
 // queuePart is what a queue knows of one partition.
@@ -68,8 +70,7 @@ type queuePart struct {
 	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
 	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the application begins
 	keyed     bool     // the application has got a record with a key
-	asked     int      // with onDemand: records that the node may still send
-	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
+	owed      uint64   // with onDemand: bytes of credit that an older node has not got yet
 
 	claims
 }
@@ -227,6 +228,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				q.taken++
 				if q.onDemand {
 					q.wanted--
+					s.allowance.unused = 0
 				}
 				d.session, d.Deliveries = s, int(q.records.d.deliveries)
 				if q.waiting > 0 {
@@ -456,7 +458,9 @@ func (p *queuePart) ask(q *wire.Consume) {
 	}
 	q.MaxInFlight = uint32(p.q.limit)
 	if p.q.onDemand {
-		p.owed, q.Credit = q.Credit, 0
+		if p.owed, q.Credit = q.Credit, 0; q.Shared {
+			p.owed = 0
+		}
 	}
 }
 
@@ -467,7 +471,7 @@ func (p *queuePart) joined(s *memberSession) {
 	s.tellPausedLocked(p.q.paused)
 	p.answered, p.limited = 0, false
 	if p.q.paused {
-		p.askForLocked(0)
+		s.allowance.askForLocked(0)
 	} else if p.q.onDemand {
 		p.q.askLocked()
 	}
@@ -543,5 +547,5 @@ func (p *queuePart) left(s *memberSession, fenced bool) {
 		p.again = nil // an operator may have moved the queue back
 	}
 	p.acked = [2]spans{}
-	p.done, p.unsettled, p.gathered, p.held, p.asked = nil, nil, 0, 0, 0
+	p.done, p.unsettled, p.gathered, p.held = nil, nil, 0, 0
 }

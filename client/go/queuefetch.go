@@ -18,8 +18,7 @@ const pollTime = time.Second
 // wait may be longer than AckWait: Fetch extends the time of the records that it has collected. With a wait of 0, or one
 // that is too short for an answer, it returns the records that are ready at the leaders. Asking them takes a second at most.
 //
-// With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers at once. If the stream has
-// more partitions than n, this costs some of the speed.
+// With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers at once.
 //
 // An error can come together with records. Errors are those of All.
 func (q *Queue) Fetch(ctx context.Context, n int, wait time.Duration) (records []Delivery, err error) {
@@ -78,6 +77,13 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 	defer cancel()
 	m := b.q.m
 	frames := make(map[*memberSession]uint64) // before its last POLL
+	count := func(calls int) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.polling += calls
+	}
+	count(1)
+	defer count(-1)
 	for {
 		var active []*memberSession
 		m.mu.Lock()
@@ -90,7 +96,7 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 			case !asked || before != s.frames:
 				frames[s], active = s.frames, append(active, s)
 			default:
-				open = open || s.polled < s.polls
+				open = open || s.polled < s.polls && !b.q.paused
 			}
 		}
 		m.mu.Unlock()

@@ -18,6 +18,9 @@ type Gauge struct {
 	bytes int64
 }
 
+// Begin says that the transfer begins now. Without it, the first window is not measured.
+func (g *Gauge) Begin() { *g = Gauge{since: time.Now()} }
+
 // Limits counts bytes that the receiver has processed, and reports whether the window should double. That is the case
 // if a whole window took less than three round trips. So a slow receiver or a narrow link keeps its window.
 func (g *Gauge) Limits(bytes, window int64, roundTrip time.Duration) bool {

@@ -291,17 +291,24 @@ func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 // If OnDemand is set, the body has version 2 (FeatureDemand). Then this field follows:
 //
 //	Records uvarint
+//
+// If Budget is set, the body has version 3 (FeatureRejoin). Then this field follows:
+//
+//	Budget uvarint
 type Credit struct {
-	Bytes       uint64 // with MaxInFlight or OnDemand it may be 0
+	Bytes       uint64 // with MaxInFlight, OnDemand or Budget it may be 0
 	MaxInFlight uint32 // to a queue: how many records the member may have from now on; 0: as before
 	OnDemand    bool   // to a queue: from now on the member gets only records that it asks for
 	Records     uint32 // with OnDemand: it asks for so many more; 0: for none, and not for what is left of earlier ones
+	Budget      uint64 // to a member with Consume.Shared: the size of its budget from now on, in bytes; 0: as before
 }
 
 // AppendTo appends a CREDIT frame; corr is the subscription or member.
 func (c Credit) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)
 	switch {
+	case c.Budget > 0:
+		version = 3
 	case c.OnDemand:
 		version = 2
 	case c.MaxInFlight > 0:
@@ -314,6 +321,8 @@ func (c Credit) AppendTo(dst []byte, corr uint32) []byte {
 		dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
 	case 2:
 		dst = binary.AppendUvarint(dst, uint64(c.Records))
+	case 3:
+		dst = binary.AppendUvarint(dst, c.Budget)
 	}
 	return end(dst, at)
 }
@@ -321,7 +330,7 @@ func (c Credit) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a CREDIT of version 0.
 func (c *Credit) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a CREDIT of the given version, 0 to 2.
+// DecodeVersion decodes the body of a CREDIT of the given version, 0 to 3.
 func (c *Credit) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "CREDIT", b: body}
 	*c = Credit{Bytes: d.uvarint("bytes"), OnDemand: version == 2}
@@ -330,11 +339,15 @@ func (c *Credit) DecodeVersion(body []byte, version uint8) error {
 		c.MaxInFlight = d.uvarint32("max in flight")
 	case 2:
 		c.Records = d.uvarint32("records")
+	case 3:
+		c.Budget = d.uvarint("budget")
 	}
 	switch {
 	case d.err != nil:
 	case version == 1 && c.MaxInFlight == 0:
 		d.fail("max in flight 0")
+	case version == 3 && c.Budget == 0:
+		d.fail("budget 0")
 	case version == 0 && c.Bytes == 0:
 		d.fail("credit 0")
 	}

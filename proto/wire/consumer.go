@@ -84,9 +84,9 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 //	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint | Claims
 //
-// If Rebalance is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join, and then:
+// If Rebalance or Shared is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join, and then:
 //
-//	Keep u8 | Rebalance ms
+//	Keep u8 | Rebalance ms | Shared u8: 0 or 1
 type Consume struct {
 	Stream    uint64
 	Partition uint32
@@ -111,6 +111,9 @@ type Consume struct {
 
 	// Rebalance is how long the member may keep a recalled partition for which another member waits; whole ms; 0: Session.
 	Rebalance time.Duration
+	// Shared gives all such Corrs of this member on the connection one budget, in place of credit for each. Credit is its
+	// size if it is new.
+	Shared bool
 
 	Claims Claims // of a worker, with JoinAgain
 }
@@ -119,7 +122,7 @@ type Consume struct {
 func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)
 	switch {
-	case c.Rebalance != 0:
+	case c.Rebalance != 0 || c.Shared:
 		version = 3
 	case c.Join != JoinDeclare:
 		version = 2
@@ -142,7 +145,11 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 		dst = c.Claims.append(dst)
 	}
 	if version == 3 {
-		dst = appendMs(append(dst, byte(c.Keep)), c.Rebalance)
+		var shared byte
+		if c.Shared {
+			shared = 1
+		}
+		dst = append(appendMs(append(dst, byte(c.Keep)), c.Rebalance), shared)
 	}
 	return end(dst, at)
 }
@@ -172,13 +179,17 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
 		c.Claims = d.claims()
 	}
-	if c.Rebalance = 0; version == 3 {
+	if c.Rebalance, c.Shared = 0, false; version == 3 {
 		c.Keep, c.Rebalance = SettingBits(d.u8("keep")), d.ms("rebalance")
+		shared := d.u8("shared")
+		if c.Shared = shared == 1; shared > 1 {
+			d.fail("shared is %d, not 0 or 1", shared)
+		}
 	}
 	switch {
 	case d.err != nil:
-	case version == 3 && c.Rebalance == 0:
-		d.fail("rebalance 0")
+	case version == 3 && c.Rebalance == 0 && !c.Shared:
+		d.fail("version 3 with neither rebalance nor shared")
 	case version == 2 && c.Join == JoinDeclare, c.Join > JoinAdded:
 		d.fail("join %d is undefined", c.Join)
 	case c.Join != JoinAgain && c.Committed != 0:
@@ -204,6 +215,7 @@ const (
 	OwnershipRecalled OwnershipChange = 2 // to client: commit what is finished, and send OwnershipReturned; no RECORDS follow
 	OwnershipReturned OwnershipChange = 3 // to node: the member has sent its last CONSUMED, and another one may go on
 	OwnershipLost     OwnershipChange = 4 // to client: the member does not continue where it was before this CONSUME (FeatureNotices)
+	OwnershipRewound  OwnershipChange = 5 // to node: send the records from Offset on again; to client: they follow (Consume.Shared)
 )
 
 // Ownership is the body of OWNERSHIP.
@@ -211,7 +223,7 @@ const (
 //	Change u8 | Offset uvarint
 type Ownership struct {
 	Change OwnershipChange
-	Offset uint64 // with OwnershipGranted; otherwise 0
+	Offset uint64 // with OwnershipGranted and OwnershipRewound; otherwise 0
 }
 
 // AppendTo appends an OWNERSHIP frame; corr is the member.
@@ -227,9 +239,9 @@ func (o *Ownership) Decode(body []byte) error {
 	o.Offset = d.uvarint("offset")
 	switch {
 	case d.err != nil:
-	case o.Change < OwnershipGranted || o.Change > OwnershipLost:
+	case o.Change < OwnershipGranted || o.Change > OwnershipRewound:
 		d.fail("change %d is undefined", o.Change)
-	case o.Change != OwnershipGranted && o.Offset != 0:
+	case o.Change != OwnershipGranted && o.Change != OwnershipRewound && o.Offset != 0:
 		d.fail("offset %d, but change %d takes none", o.Offset, o.Change)
 	}
 	return d.done()

@@ -183,6 +183,7 @@ var vectors = []vector{
 	}}},
 	{"credit", OpCredit, 6, &creditBody{Credit: Credit{Bytes: 262144}}},
 	{"credit_in_flight", OpCredit, 6, &creditBody{version: 1, Credit: Credit{Bytes: 262144, MaxInFlight: 400}}},
+	{"credit_budget", OpCredit, 6, &creditBody{version: 3, Credit: Credit{Budget: 1 << 20}}},
 	{"credit_on_demand", OpCredit, 6, &creditBody{version: 2, Credit: Credit{OnDemand: true, Records: 10}}},
 	{"unsubscribe", OpUnsub, 6, &emptyBody{}},
 	{"consumed", OpConsumed, 6, &consumedBody{Consumed: Consumed{Stream: 5, Offset: 1142, Count: 3, Outcome: OutcomeRetry, Delay: time.Second}}},
@@ -210,7 +211,7 @@ var vectors = []vector{
 	{"paused", OpPaused, 6, &pausedBody{Paused{Paused: true}}},
 	{"consume_member", OpConsume, 5, &consumeFullBody{consumeBody{Consume{
 		Stream: 5, Consumer: "billing", Member: "a", Config: ConsumerConfig{Kind: KindPositions, Filters: []string{"jobs"}},
-		Credit: 4096, Rebalance: time.Minute,
+		Credit: 4096, Rebalance: time.Minute, Shared: true,
 	}}}},
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
 	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},

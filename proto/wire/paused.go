@@ -1,7 +1,7 @@
 package wire
 
-// Paused is the body of PAUSED, by which a member says whether its application has paused the partition. It changes no
-// delivery. The node needs it to tell a pause from a member that hangs.
+// Paused is the body of PAUSED, by which a member says whether its application has paused the partition. The node needs it
+// to tell a pause from a member that hangs. With Consume.Shared, the partition also leaves the budget to the others.
 //
 //	Paused u8: 0 or 1
 type Paused struct{ Paused bool }

@@ -128,7 +128,7 @@ func TestBodiesRefuse(t *testing.T) {
 		"settings without ack wait":  {OpSettings, &settingsBody{}},
 		"deliver never":              {OpDeliver, &deliverBody{}},
 		"settled nothing":            {OpSettled, &settledBody{}},
-		"ownership change 5":         {OpOwner, &ownershipBody{Ownership{Change: 5}}},
+		"ownership change 6":         {OpOwner, &ownershipBody{Ownership{Change: 6}}},
 		"ownership back at":          {OpOwner, &ownershipBody{Ownership{Change: OwnershipReturned, Offset: 1}}},
 	} {
 		f := mustDecode(t, c.body.frame(nil, c.op, 1))

@@ -68,6 +68,7 @@ const (
 	FeatureCompacted Features = 1048576
 	// FeatureRejoin lets a member join without changing its consumer: versions 2 and 3 of CONSUME, and STORED.
 	// A worker keeps its records through a leader change: CLAIMED.
+	// It also gives a member one budget for its partitions: Consume.Shared, version 3 of CREDIT, and OwnershipRewound.
 	FeatureRejoin Features = 2097152
 	// FeaturePoll lets a worker learn that its queue has sent it all records that are ready: POLL.
 	FeaturePoll Features = 4194304

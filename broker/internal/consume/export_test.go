@@ -3,6 +3,7 @@ package consume
 import (
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/consumers"
 )
 
@@ -33,7 +34,7 @@ var HoldersOf = holdersOf
 
 func (m *Member) Parked() bool { return m.parked }
 
-const MostPosted = mostPosted
+const MostPosted = prefetch.MostUnsent
 
 func (a *Partition) ForgetReach() {
 	a.mu.Lock()

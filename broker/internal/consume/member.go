@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
@@ -51,6 +52,7 @@ type Member struct {
 	Notices    bool // the client has wire.FeatureNotices
 	Claims     bool // the client has wire.FeatureRejoin
 	Meter      *quota.Meter
+	Share      *prefetch.Share // nil: the member has credit for this partition alone
 
 	// The client raises these while it reads a partition that it owns.
 	Sent    atomic.Uint64 // the member has got all records below this offset
@@ -66,7 +68,9 @@ type Member struct {
 	had      uint64 // with positions: before it joined again, it may have got the records below this offset
 	settling bool   // it stands in Partition.settling
 	worker   consumers.Worker
-	budget   int64  // credit of a queue's worker, less the frames that are on their way to the client
+	inFlight int    // how many records the worker may hold
+	waits    bool   // its Share waits for a turn
+	budget   int64  // without a Share: credit of a queue's worker, less the frames that are on their way to the client
 	posted   int    // bytes of the frames that are on their way to the client
 	parked   bool   // its client has to read first
 	polled   func() // see Poll; nil: none
@@ -114,7 +118,9 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
 	}
-	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), g.paused || m.budget <= 0
+	m.inFlight, m.waits = int(min(q.MaxInFlight, 1<<30)), m.Share != nil && m.Share.Waits()
+	m.worker.Max = m.inFlight
+	m.pauseLocked()
 	m.claims.Claims = q.Claims
 	g.joinQueueLocked(m)
 	return false, nil
@@ -173,7 +179,8 @@ func (m *Member) AddCredit(c wire.Credit) {
 	}
 	m.pauseLocked()
 	if c.MaxInFlight > 0 {
-		m.worker.Max = int(min(c.MaxInFlight, 1<<30))
+		m.inFlight = int(min(c.MaxInFlight, 1<<30))
+		m.worker.Max = m.inFlight
 		m.worker.Ready()
 		g.pumpLocked()
 	}

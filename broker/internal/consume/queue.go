@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -139,6 +140,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			return from, true
 		}
 		if g.awaitsWorkersLocked() {
+			g.passTurnsLocked()
 			g.pumping = false
 			return 0, false
 		}
@@ -146,6 +148,9 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		g.queue.Expire(now, &a.commands)
 		g.startDeadLettersLocked()
 		a.flushLocked()
+		for _, m := range g.members {
+			m.followDemandLocked()
+		}
 		from, ok := g.queue.Next(now)
 		if ok && from < a.part.Start() {
 			g.loseDeletedLocked()
@@ -166,8 +171,9 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		}
 		break
 	}
+	g.passTurnsLocked()
 	for _, m := range g.members {
-		if m.polled != nil && len(m.listing.withheld) == 0 {
+		if m.polled != nil && !m.waits && len(m.listing.withheld) == 0 {
 			m.polled()
 			m.polled = nil
 		}
@@ -261,7 +267,10 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 		default:
 			m.budget -= int64(len(frame))
 			m.posted += len(frame)
-			m.pauseLocked()
+			if m.pauseLocked(); m.Share != nil {
+				m.Share.Spend(len(frame), len(p.taken))
+				m.followDemandLocked()
+			}
 			send = !g.withholdLocked(m, frame, uint64(len(p.taken)))
 		}
 		a.mu.Unlock()
@@ -309,8 +318,9 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		r := &p.records[i]
 		g.queue.Delay(r.offset, r.due, r.delay, now)
 	}
-	w := g.queue.Turn(now)
+	w := g.nextWorkerLocked(now, p.bytes)
 	if w == nil {
+		g.passTurnsLocked()
 		return nil
 	}
 	m := g.memberOf(w)
@@ -319,6 +329,7 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		w.AtOnce = max(1, int(part*float64(len(p.records))))
 	}
 	if w, p.taken = g.queue.Take(r, now, p.taken[:0]); w == nil {
+		g.passTurnsLocked()
 		return nil
 	}
 	g.countRedeliveriesLocked(p.taken)
@@ -334,14 +345,19 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
-// mostPosted is how many bytes of frames may be on their way to a member's client.
-const mostPosted = 2 << 20
-
 // pauseLocked has the queue give the member nothing while the queue is paused, or the member has no credit or does not read.
 // Only the loop can tell whether it reads and is
 // below its rates, so the queue also waits if it is far ahead of the loop.
 func (m *Member) pauseLocked() {
-	paused := m.group.paused || m.budget <= 0 || m.parked || m.posted >= mostPosted || m.posted > 0 && m.worker.AtOnce > 0
+	unsent, spent := m.posted, m.budget <= 0
+	if m.parked || m.posted > 0 && m.worker.AtOnce > 0 {
+		unsent = prefetch.MostUnsent
+	}
+	if m.Share != nil {
+		m.Share.SetUnsent(unsent)
+		spent = m.waits
+	}
+	paused := m.group.paused || spent || unsent >= prefetch.MostUnsent
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {
@@ -355,6 +371,7 @@ func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	g.passTurnsLocked()
 	if g.ended || len(g.members) == 0 { // the next member learns of the error
 		g.pumping = false
 		return false

@@ -98,6 +98,10 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		s.spend(m.credit)
 		return err
 	}
+	if q.Shared {
+		m.member.Share = s.budgets.Join(q.Consumer, q.Member, m.credit, budgeted{m})
+		m.spend(int(m.credit))
+	}
 	s.members++
 	s.loop.count.Subscriptions.Add(1)
 	s.loop.shared = true
@@ -203,6 +207,7 @@ func (m *consumption) end() {
 	}
 	m.stop()
 	m.member.Leave(!m.leaving)
+	s.budgets.Leave(m.member.Share)
 }
 
 // consumed serves CONSUMED.
@@ -245,7 +250,9 @@ func (s *session) pausedFrame(f wire.Frame) error {
 	var p wire.Paused
 	err := p.Decode(f.Body)
 	if m, ok := s.conversations[f.Corr].(*consumption); ok && err == nil {
-		m.member.Paused.Store(p.Paused)
+		if m.member.Paused.Store(p.Paused); m.member.Share != nil {
+			budgeted{m}.pause(p.Paused)
+		}
 	}
 	return err
 }
@@ -276,6 +283,10 @@ func (m *consumption) Settled(count uint64) {
 
 // more takes credit that the client gives.
 func (m *consumption) more(c wire.Credit) error {
+	if m.member.Share != nil {
+		budgeted{m}.more(c)
+		return nil
+	}
 	bytes := c.Bytes
 	owed := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
 	if bytes > owed {
@@ -294,6 +305,7 @@ func (s *session) checkMembers(now time.Time) {
 	if s.members == 0 || s.state >= stateClosing {
 		return
 	}
+	s.budgets.Sweep()
 	silent, catalog := now.Sub(s.heard), s.server.Catalog.State()
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)

@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -268,7 +269,7 @@ func (c *cursor) fail(err error) {
 	}
 	gap := replica.Unread(err)
 	// A client that cannot read from other replicas would never get past the damage.
-	_, consumes := c.sink.(*consumption)
+	_, consumes := c.sink.(consume.Client)
 	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
 		told := *gap.Told
 		told.Bits, gap.Why = 0, replica.Lost

@@ -2,6 +2,8 @@ package native
 
 import (
 	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/prefetch"
 )
 
 // reading is what a session knows of the cursors that read for its client.
@@ -14,6 +16,7 @@ type reading struct {
 	parked     []*cursor // wait for the client to read, or for memory
 	ended      int       // of parked, have ended meanwhile
 	unparking  bool      // the session stands in loop.parked
+	budgets    prefetch.Budgets
 }
 
 // park has the cursor wait until its client has read something, or the node has memory again.

@@ -12,6 +12,7 @@ import (
 // positionsReader is what a member needs to read the partition that it owns. Only its session's loop uses it.
 type positionsReader struct {
 	cursor   *cursor // nil while it does not own the partition
+	granted  uint64  // the offset at which it got the partition
 	reserved int64   // bytes that a read under way may return
 	starving bool    // the cursor waits for credit
 
@@ -33,10 +34,17 @@ func (m *consumption) begin(at uint64) {
 	}
 	m.member.Skipped.Store(at)
 	m.member.Sent.Store(at)
-	if m.member.Recalled() {
-		return
+	if m.granted = at; !m.member.Recalled() {
+		m.readFrom(at)
 	}
+}
+
+func (m *consumption) readFrom(at uint64) {
+	s := m.session
 	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Reads()), start: wire.Start{From: wire.FromOffset, Value: at}}
+	if m.member.Share != nil {
+		c.sink = budgeted{m}
+	}
 	c.located, c.next, c.announced = true, at, at
 	c.reader = m.part.Reader(at)
 	m.cursor = c
@@ -65,7 +73,9 @@ func (m *consumption) stop() {
 	if m.cursor != nil {
 		m.cursor.end()
 		m.cursor = nil
-		m.session.cursors--
+		if m.session.cursors--; m.member.Share != nil {
+			m.member.Share.Pass()
+		}
 	}
 }
 
@@ -76,6 +86,14 @@ func (s *session) ownership(f wire.Frame) error {
 		return err
 	}
 	m, ok := s.conversations[f.Corr].(*consumption)
+	if ok && o.Change == wire.OwnershipRewound && m.member.Share != nil {
+		s.out, s.costly = o.AppendTo(s.output(), m.corr), true
+		if c := m.cursor; c != nil {
+			m.stop()
+			m.readFrom(min(max(o.Offset, m.granted), c.next))
+		}
+		return nil
+	}
 	if !ok || o.Change != wire.OwnershipReturned {
 		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr, Message: "OWNERSHIP: there is nothing to return"})
 		return nil

@@ -278,7 +278,7 @@ func (s *session) knowsVersion(f wire.Frame) bool {
 		if f.Op == wire.OpFetch && f.Version > 2 {
 			return s.features&map[uint8]wire.Features{3: wire.FeatureNewest, 4: wire.FeatureHistory}[f.Version] != 0
 		}
-		if f.Op == wire.OpConsume && f.Version == 3 {
+		if (f.Op == wire.OpConsume || f.Op == wire.OpCredit) && f.Version == 3 {
 			return s.features&wire.FeatureRejoin != 0
 		}
 		return f.Version == 2 && s.features&needs != 0

@@ -181,7 +181,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 			return nil, err
 		}
 		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, client.MoreFilters(r.MoreFilters...), start, client.ManualCommit(),
-			client.Window(window).(client.ConsumerOption))
+			client.Prefetch(window))
 		if err != nil {
 			return nil, openError(err)
 		}

@@ -35,8 +35,8 @@ type prefetch struct {
 const (
 	// littleBytes is how much a subscription may hold without waiting its turn.
 	littleBytes = 8 << 10
-	// memberBytes is with how much a member counts at most. Each of its partitions sends a frame ahead, so a member of
-	// many partitions would never fit otherwise.
+	// memberBytes is with how much a member counts at most. Each node can send a frame beyond the window, and an older
+	// node one for each partition, so a member might never fit otherwise.
 	memberBytes = 2 * window
 	// turn is how long a subscription keeps its records while others wait. It reads them again later.
 	turn = time.Second

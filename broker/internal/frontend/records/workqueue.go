@@ -48,7 +48,7 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 	credit := max(r.Credit, 1)
 	f.limit(credit)
 	options := []client.QueueOption{start, client.MoreFilters(r.MoreFilters...), client.MaxInFlight(int(min(credit, mostUnanswered))),
-		client.Window(window).(client.QueueOption)}
+		client.Prefetch(window)}
 	if credit < ahead {
 		options = append(options, client.OnDemand())
 	}

@@ -1,0 +1,192 @@
+package prefetch
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Partition sends the records of a share.
+type Partition interface {
+	// Called says that the share has waited and has a turn now. The partition calls Claim or Pass later. Called runs with
+	// the lock of the budget, and must not block.
+	Called()
+	// Asked says that the worker asks for records. It reports whether the worker holds some of this partition.
+	Asked() (holds bool)
+}
+
+type state uint8
+
+const (
+	idle    state = iota
+	waiting       // it stands in the line
+	called        // it has a turn
+	claimed       // and builds its frame
+	left
+)
+
+// Share is the part of one partition in a budget. Its exported methods take the lock of the budget; the others need it.
+type Share struct {
+	Budget    *Budget
+	key       memberKey
+	partition Partition
+
+	state                  state
+	used, reserved, unsent int64
+	sweeps                 int // during its turn
+	paused                 bool
+	served                 bool // it stands in Budget.served
+}
+
+// Claim asks for a turn for one frame of about so many bytes. It returns how many bytes the budget has left; Spend or Pass
+// then ends the turn. If it returns 0, the share waits until it is called.
+func (s *Share) Claim(bytes int) (room int) {
+	b := s.Budget
+	b.mu.Lock()
+	defer b.callAndUnlock()
+	if s.state == claimed { // the last claim has led to no frame
+		s.endTurn()
+		b.call()
+	}
+	if s.state == idle && !s.waitIfFull() {
+		s.beginTurn()
+	}
+	if s.state != called {
+		return 0
+	}
+	free := s.limit() - b.used - (b.reserved - s.reserved)
+	if free <= 0 || b.demand == 0 {
+		s.waitFirst()
+		return 0
+	}
+	if s.state = claimed; !s.late() {
+		s.reserve(max(s.reserved, int64(bytes)))
+	}
+	return int(min(free, MostUnsent))
+}
+
+// Fits reports whether the frame of a claim may still be sent. Other frames may have been larger than expected. If not, the
+// share waits until it is called.
+func (s *Share) Fits() bool {
+	s.Budget.mu.Lock()
+	defer s.Budget.callAndUnlock()
+	full := s.state == claimed && s.Budget.used >= s.limit()
+	if full {
+		s.waitFirst()
+	}
+	return !full
+}
+
+// Waits puts the share into the line if the budget has no room, and reports whether it stands there.
+func (s *Share) Waits() bool {
+	s.Budget.mu.Lock()
+	defer s.Budget.mu.Unlock()
+	return s.state == waiting || s.state == idle && s.waitIfFull()
+}
+
+// Spend ends the turn with a frame. jobs is its number of records for a queue, and otherwise 0.
+func (s *Share) Spend(bytes, jobs int) {
+	b := s.Budget
+	b.mu.Lock()
+	defer b.callAndUnlock()
+	if s.state == left {
+		return
+	}
+	s.endTurn()
+	s.use(int64(bytes))
+	b.frame = max(int64(bytes), b.frame-b.frame/8, leastTurn)
+	if b.onDemand() {
+		b.demand = max(0, b.demand-jobs)
+	}
+	if jobs > 0 {
+		s.noteServed()
+	}
+}
+
+// Pass ends the turn, if the share has one, without a frame.
+func (s *Share) Pass() {
+	s.Budget.mu.Lock()
+	defer s.Budget.callAndUnlock()
+	s.endTurn()
+}
+
+// Credit frees bytes that the member has processed.
+func (s *Share) Credit(bytes uint64) {
+	s.Budget.mu.Lock()
+	defer s.Budget.callAndUnlock()
+	s.use(-int64(min(bytes, uint64(s.used))))
+}
+
+// Pause says whether the member has put the frames of the partition aside. They use no room meanwhile.
+func (s *Share) Pause(paused bool) {
+	s.Budget.mu.Lock()
+	defer s.Budget.callAndUnlock()
+	used := s.used
+	s.use(-used)
+	s.paused = paused
+	s.use(used)
+}
+
+// SetUnsent says how many bytes of the share are on their way to the connection. MostUnsent stops all shares.
+func (s *Share) SetUnsent(bytes int) {
+	s.Budget.mu.Lock()
+	defer s.Budget.callAndUnlock()
+	if s.state != left {
+		s.Budget.unsent += int64(bytes) - s.unsent
+		s.unsent = int64(bytes)
+	}
+}
+
+// late reports whether the line has passed the turn of the share.
+func (s *Share) late() bool { return s.sweeps > 1 }
+
+// limit is below how many used bytes the share may send. Others have taken the room of a late turn, so it gets more.
+// Otherwise a partition that is always slow would starve.
+func (s *Share) limit() int64 {
+	if s.late() {
+		return s.Budget.size + 2*wire.MaxBatch
+	}
+	return s.Budget.size
+}
+
+func (s *Share) waitIfFull() bool {
+	if b := s.Budget; !b.hasRoom() {
+		s.state, b.line = waiting, append(b.line, s)
+	}
+	return s.state == waiting
+}
+
+// waitFirst exchanges the turn for the first place in the line.
+func (s *Share) waitFirst() {
+	s.endTurn()
+	s.state, s.Budget.line = waiting, slices.Insert(s.Budget.line, 0, s)
+}
+
+func (s *Share) beginTurn() {
+	s.state, s.sweeps, s.Budget.turns = called, 0, append(s.Budget.turns, s)
+	s.reserve(s.Budget.frame)
+}
+
+func (s *Share) endTurn() {
+	if s.state == called || s.state == claimed {
+		s.state, s.Budget.turns = idle, without(s.Budget.turns, s)
+		s.reserve(0)
+	}
+}
+
+func (s *Share) reserve(bytes int64) {
+	s.Budget.reserved += bytes - s.reserved
+	s.reserved = bytes
+}
+
+func (s *Share) use(bytes int64) {
+	if s.used += bytes; !s.paused {
+		s.Budget.used += bytes
+	}
+}
+
+func (s *Share) noteServed() {
+	if !s.served {
+		s.served, s.Budget.served = true, append(s.Budget.served, s)
+	}
+}

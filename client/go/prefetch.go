@@ -1,0 +1,182 @@
+package client
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// allowance is the part of a member's prefetch budget that one node may use. The node divides it among its partitions,
+// because only it knows which have records. An older node cannot, so there each session has its own. member.mu guards it.
+type allowance struct {
+	m        *member
+	cn       *conn
+	sessions []*memberSession // that are ready and live
+	granted  int64            // how many bytes the node may send ahead; conn.credit counts them
+	doubled  int              // how often it has grown beyond its part of the budget, for a distant node
+	gauge    link.Gauge
+
+	uncredited int64            // processed bytes of which the node does not know yet
+	owing      []*memberSession // have such bytes
+	parked     int64            // bytes in memberSession.parked
+
+	asked  int // with OnDemand: records that the node may still send
+	unused int // with OnDemand: frames that have come since the application last took a record of this node
+}
+
+// sharesBudgets reports whether the node keeps one budget for the partitions of a member.
+func (cn *conn) sharesBudgets() bool { return cn.welcome.Features&wire.FeatureRejoin != 0 }
+
+// mostLocked returns up to which size granted grows.
+func (a *allowance) mostLocked() int64 {
+	return max(a.m.window/int64(max(len(a.m.parts), 1))*int64(len(a.sessions)), firstCredit) << a.doubled
+}
+
+// sendLocked sends a CREDIT that concerns all sessions.
+func (a *allowance) sendLocked(c wire.Credit) {
+	a.cn.out.add(c.AppendTo(nil, a.sessions[0].corr))
+	a.cn.out.writeSoon()
+}
+
+// restateLocked tells the node the size and the demand, whatever it has heard before.
+func (a *allowance) restateLocked() {
+	if p, isQueue := a.sessions[0].p.kind.(*queuePart); isQueue {
+		p.q.restateDemandLocked(a)
+	}
+	a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
+}
+
+// joinAllowanceLocked adds a session that the node has accepted, with its first credit, to the allowance of that node.
+func (s *memberSession) joinAllowanceLocked() {
+	m, own, i := s.p.m, s.allowance, -1
+	if s.cn.sharesBudgets() {
+		i = slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
+	}
+	if i < 0 {
+		if own.sessions, m.allowances = []*memberSession{s}, append(m.allowances, own); s.cn.sharesBudgets() {
+			own.restateLocked()
+		}
+		return
+	}
+	a := m.allowances[i]
+	s.allowance, a.sessions = a, append(a.sessions, s)
+	before, step := a.granted, own.granted
+	if s.cn.releaseCredit(own.granted); a.far() && s.cn.hasMuchCredit() { // each step would take a round trip
+		step = a.mostLocked()
+		a.gauge.Begin()
+	}
+	if a.growLocked(step); a.granted != before {
+		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
+	}
+}
+
+// far reports whether several partitions share the allowance over a long link.
+func (a *allowance) far() bool { return len(a.sessions) > 1 && a.cn.roundTrip() >= link.Far }
+
+// hasMuchCredit reports whether the connection can spare credit for a member that may stay idle.
+func (cn *conn) hasMuchCredit() bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return uint64(cn.credit) < cn.welcome.CreditLimit/4
+}
+
+// leaveAllowanceLocked removes a session that has ended. The node frees its bytes by itself.
+func (s *memberSession) leaveAllowanceLocked() {
+	a := s.allowance
+	a.uncredited -= s.uncredited
+	a.sessions, a.owing = without(a.sessions, s), without(a.owing, s)
+	if len(a.sessions) == 0 {
+		a.m.allowances = without(a.m.allowances, a)
+		a.cn.releaseCredit(a.granted)
+	} else if a.m.err == nil {
+		a.restateLocked() // the last frames of the session may have been dropped, in both directions
+	}
+}
+
+func without[T comparable](all []T, one T) []T {
+	if i := slices.Index(all, one); i >= 0 {
+		return slices.Delete(all, i, i+1)
+	}
+	return all
+}
+
+// creditLocked counts bytes as processed. When there are enough, it tells the node, and lets the
+// allowance grow.
+func (s *memberSession) creditLocked(size int64) {
+	if !s.live || size == 0 {
+		return
+	}
+	a := s.allowance
+	if s.uncredited == 0 {
+		a.owing = append(a.owing, s)
+	}
+	s.uncredited += size
+	a.uncredited += size
+	before, enough := a.granted, a.granted/2
+	if a.far() {
+		enough = a.granted / 16
+	}
+	if !a.widenLocked(size) && a.uncredited < enough {
+		return
+	}
+	if a.growLocked(a.granted * int64(len(a.sessions))); !a.cn.sharesBudgets() {
+		s.uncredited += a.granted - before
+	} else if a.shrinkLocked(); a.granted != before {
+		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
+	}
+	for _, s := range a.owing {
+		a.cn.out.add(wire.Credit{Bytes: uint64(s.uncredited)}.AppendTo(nil, s.corr))
+		s.uncredited = 0
+	}
+	clear(a.owing)
+	a.owing, a.uncredited = a.owing[:0], 0
+	a.cn.out.writeSoon()
+}
+
+// widenLocked doubles a full-grown allowance if the round trip limits the member, and reports whether it did.
+func (a *allowance) widenLocked(processed int64) bool {
+	limits := a.granted >= a.mostLocked() && a.gauge.Limits(processed, a.granted, a.cn.roundTrip())
+	if !limits || !a.cn.widen(a.granted, 2*a.granted*int64(len(a.m.parts))/int64(len(a.sessions)), a.m.room) {
+		return false
+	}
+	a.granted *= 2
+	a.doubled++
+	return true
+}
+
+// growLocked raises granted by up to step, within its part of the budget and the credit of the connection.
+func (a *allowance) growLocked(step int64) {
+	cn := a.cn
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	more := max(0, min(step, a.mostLocked()-a.granted, int64(min(cn.welcome.CreditLimit, 1<<62))-cn.credit))
+	cn.credit += more
+	a.granted += more
+}
+
+// shrinkLocked gives up the part of the partitions that have moved to other nodes.
+func (a *allowance) shrinkLocked() {
+	if surplus := a.granted - a.mostLocked(); surplus > 0 {
+		a.cn.releaseCredit(surplus)
+		a.granted -= surplus
+	}
+}
+
+// parkLocked puts a frame of a paused partition aside. The other partitions get its room, so the parked frames need a
+// limit of their own. Beyond it, the client drops them, and the node sends them again after the pause.
+func (s *memberSession) parkLocked(d delivered) {
+	a := s.allowance
+	if a.parked < a.granted || !s.cn.sharesBudgets() {
+		s.parked = append(s.parked, d)
+		a.parked += int64(len(d.runs))
+		return
+	}
+	s.rewinds++
+	from := max(d.header.First, s.p.kind.(*consumerPart).next)
+	s.cn.out.add(wire.Ownership{Change: wire.OwnershipRewound, Offset: from}.AppendTo(nil, s.corr))
+	s.cn.out.writeSoon()
+	d.buf.free()
+	d.doneLocked()
+	s.dropQueuedLocked()
+}
