@@ -96,7 +96,8 @@ func ExpireAfter(d time.Duration) MemberOption {
 }
 
 // MoreFilters adds filters to the one that Client.Consumer or Client.Queue gets. A record that matches several of them
-// is delivered once. All members must pass the same filters, in any order.
+// is delivered once. The order does not matter. A member with further filters adds them for all members, so the others get
+// those records too, in the streams that they read. Before data format 21, all members must pass the same filters.
 func MoreFilters(filters ...string) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.settings.Filters = append(c.settings.Filters, filters...) })
 }

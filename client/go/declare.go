@@ -88,9 +88,9 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 var errStoredUnknown = errors.New("no other partition has told yet whether the consumer has changed")
 
 // mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. If the catalog
-// has the consumer, the member only joins it. Before format 21, the member
-// declares its consumer there only while another partition shows that the declaration still holds. It waits for that up
-// to its session time, and otherwise joins without a change.
+// has the consumer, the member only joins it. Before format 21, it declares its consumer there only while another
+// partition shows that the declaration still holds. It waits for that up to its session time,
+// and otherwise joins without a change.
 func (p *memberPart) mayJoinLocked() bool {
 	m := p.m
 	if p.join == wire.JoinDeclare && m.id != 0 {

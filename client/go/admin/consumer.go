@@ -18,7 +18,7 @@ import (
 // Consumer has the settings of a consumer group or a work queue. Members that pass no settings use them.
 type Consumer struct {
 	Name        string
-	Filters     []string      // the subjects that it gets; required for a new consumer. Members must pass the same ones
+	Filters     []string      // the subjects that it gets; required for a new consumer
 	ExpireAfter time.Duration // the cluster removes it after this time without members; default None
 
 	// Only CreateConsumer uses these. By default it creates a consumer group that begins with the oldest record.
@@ -76,7 +76,8 @@ func (a *Admin) CreateConsumer(ctx context.Context, c Consumer) (err error) {
 
 // UpdateConsumer changes the settings that are not zero. Running members follow them.
 //
-// The Filters can change only while the consumer has no members. It keeps its offsets, so in its streams the new filters
+// New Filters must include those that running members have passed; before data format 21, there must be no members.
+// The consumer keeps its offsets, so in its streams the new filters
 // apply from there on. It reads newly matched streams from their first record, and leaves those that no filter matches.
 //
 // Errors: ErrUnknownConsumer; client.ErrConsumerExists if members use other filters; client.ErrNoDeadLetters.
