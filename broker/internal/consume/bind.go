@@ -123,9 +123,8 @@ func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
 	return c.Definition != 0 || a.consumers.Catalog.State().Consumers != nil && !a.localLocked(c)
 }
 
-// take stores the steps, and tells their members.
-func (a *Partition) take(steps []*step) (err error) {
-	term := a.part.Raft.Group().Term()
+// take stores the steps, and tells their members. elected is when the leadership began that has planned them.
+func (a *Partition) take(steps []*step, elected time.Time) (err error) {
 	steps = slices.DeleteFunc(steps, func(s *step) bool {
 		failed := a.resolve(s)
 		if failed != nil && a.part.Leads() {
@@ -135,7 +134,7 @@ func (a *Partition) take(steps []*step) (err error) {
 		return failed != nil
 	})
 	err = cmp.Or(a.Command(func(*consumers.Commands) {
-		for i := 0; i < len(steps) && a.part.Raft.Group().Term() == term; i++ { // another leader may have taken them
+		for i := 0; i < len(steps) && a.earlier.since.Equal(elected); i++ { // another leader may have taken them
 			a.addLocked(steps[i])
 		}
 	}), err)
@@ -246,8 +245,7 @@ func (a *Partition) Changed(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.tellMembersLocked(name)
-	a.lookLocked(name)
-	a.followLocked()
+	a.followsLocked(name)
 }
 
 func (a *Partition) tellMembersLocked(name string) {

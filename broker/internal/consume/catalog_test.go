@@ -110,3 +110,16 @@ func TestOnlyTheFirstJoinWritesToTheCatalog(t *testing.T) {
 		t.Errorf("lag %d, %v, after %d changes", lag.Records, err, n.Catalog.State().Consumers.Last)
 	}
 }
+
+func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "us", Mirror: &cluster.Mirror{Source: "127.0.0.1:7420"}})
+	PutConsumer(t, n, st.ID, "billing", Positions("*"))
+	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Start: 50, End: 50}); err != nil {
+		t.Fatal(err)
+	}
+	if got := stateOf(n, st.ID, "billing"); got.Start != 50 || got.Lost != 0 {
+		t.Errorf("the mirror starts at %d, and the consumer has lost %d records", got.Start, got.Lost)
+	}
+}

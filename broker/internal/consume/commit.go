@@ -141,8 +141,7 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.lookLocked(r.Name)
-	a.followLocked()
+	a.followsLocked(r.Name)
 	if err = cmp.Or(err, refused); err == nil && a.fences[r.Name].holder == r.Fence {
 		a.fenceLocked(r.Name, r.Fence, r.Number)
 	}

@@ -91,7 +91,7 @@ func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool { return doorNote(st
 
 // doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
 func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
-	if c.Note != "" {
+	if c.Note != "" || c.Definition != 0 {
 		return c.Note
 	}
 	_, name, dotted := strings.Cut(c.Name, ".")

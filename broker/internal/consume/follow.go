@@ -147,14 +147,14 @@ func (a *Partition) follow() {
 	for {
 		a.mu.Lock()
 		a.scanLocked()
-		steps := a.stepsLocked()
+		steps, elected := a.stepsLocked(), a.earlier.since
 		more := len(steps) > 0 && a.consumers.Ctx.Err() == nil
 		a.follower.running = more
 		a.mu.Unlock()
 		if !more {
 			return
 		}
-		if a.take(steps) != nil {
+		if a.take(steps, elected) != nil {
 			a.consumers.Pause(followRetry)
 		}
 	}
@@ -165,7 +165,7 @@ func (a *Partition) follow() {
 func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.followLocked()
+	a.followsLocked(name)
 	f, names := &a.follower, []string{name}
 	if name == "" {
 		names = slices.Collect(maps.Keys(f.due))
@@ -228,7 +228,10 @@ func (a *Partition) Follows(name string) bool {
 	return (a.follower.confirmed || !a.consumers.Clustered) && a.followsLocked(name)
 }
 
+// followsLocked reports whether a name needs no step, and otherwise begins that.
 func (a *Partition) followsLocked(name string) bool {
+	a.scanLocked()
+	a.lookLocked(name)
 	a.followLocked()
 	return !a.follower.due[name]
 }

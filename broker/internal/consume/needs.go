@@ -37,6 +37,7 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 
 // PassRemoved finishes the removed records of [from, to) for all consumers, so that they do not count as lost when the log start passes them.
 func (a *Partition) PassRemoved(from, to uint64) error {
+	a.awaitSteps()
 	return a.Command(func(out *consumers.Commands) {
 		for _, c := range a.state.Consumers() {
 			if c.Floor < to && (c.Floor >= from || c.Config.Kind == wire.KindQueue) { // a consumer with positions has only a floor

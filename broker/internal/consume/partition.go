@@ -68,7 +68,11 @@ func Of(p *replica.Partition) *Partition { return p.Attached.(*Partition) }
 func (a *Partition) Apply(data []byte) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.state.Apply(data)
+	err := a.state.Apply(data)
+	for name := range a.follower.due { // no later record may meet the old filters
+		a.currentGroupLocked(name)
+	}
+	return err
 }
 
 // Skip implements raft.Skipper.

@@ -75,8 +75,7 @@ func (a *Partition) Edit(name string, add func(now *consumers.Consumer, out *con
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.currentGroupLocked(name)
-	a.lookLocked(name)
-	a.followLocked()
+	a.followsLocked(name)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -169,6 +170,15 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	}
 	if err := en.noteGaps(ctx, p, runs, r.Start, r.End); err != nil {
 		return 0, err
+	}
+	first := r.End
+	if len(runs) > 0 {
+		first = runs[0].Base
+	}
+	if st.Mirror != nil && first > 0 && p.High() == 0 { // the copy never had earlier records, so no consumer loses them
+		if err := consume.Of(p).PassRemoved(0, first); err != nil {
+			return 0, err
+		}
 	}
 	en.disk.Space.CountWrite(int64(len(r.Runs)))
 	end, err := p.Raft.Restore(ctx, runs, storage.Offset(r.End))

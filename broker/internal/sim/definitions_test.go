@@ -269,7 +269,9 @@ func TestConsumerOutlivesItsStream(t *testing.T) {
 	b.put("a.x1")
 	b.drains("a.x", "a.x1")
 	b.is(b.c.DeleteStream(b.soon(), "a", false), nil)
-	b.hasFilters("a.x")
+	b.drains("b.x", "")
+	b.is(b.admin.PauseConsumer(b.soon(), "billing"), nil) // that of b
+	b.hasFilters("a.x", "b.x")
 	b.create(&adminv1.Stream{Name: "a"})
 	b.c = b.connect()
 	b.put("a.x2")

@@ -81,6 +81,10 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *
 		return nil, nil, err
 	}
 	each := slices.DeleteFunc(n.each(), func(one *named) bool { return stream != "" && one.in(s.node.State().Stream(stream)).empty() })
+	hasNoStream := func(one *named) bool { return len(one.states)+len(one.missing()) == 0 }
+	if reading := slices.DeleteFunc(slices.Clone(each), hasNoStream); len(reading) > 0 { // no stream could choose the others
+		each = reading
+	}
 	switch streams := prose.SomeNames(n.describe(false).Streams); {
 	case len(each) == 0:
 		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))

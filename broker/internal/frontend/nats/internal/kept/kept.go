@@ -189,8 +189,8 @@ func (cs Consumers) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 
 // Forget removes a consumer. It is no error if there is none.
 func (cs Consumers) Forget(name string) error {
-	if err := cs.dropNote(name); err != nil {
+	if err := cs.Log.ForgetConsumer(cs.Name(name)); err != nil { // first: without its note, it would pass for a native queue
 		return err
 	}
-	return cs.Log.ForgetConsumer(cs.Name(name))
+	return cs.dropNote(name)
 }
