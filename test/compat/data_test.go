@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/test/harness"
 )
 
 // TestFirstFormats opens the data of a single node of 9d583a4.
@@ -77,6 +78,10 @@ func (f *fixture) checkCluster(name string) {
 	f.checkRecords(want)
 	f.checkStore()
 	f.checkRules(want)
+	upgradesFirst := strings.HasSuffix(name, "killed") // so consumers continue both before and after their import
+	if upgradesFirst {
+		f.checkFormat(false)
+	}
 	hasConsumers := name != "backup" || f.edition >= 3
 	if hasConsumers {
 		f.checkConsumers(want)
@@ -92,7 +97,9 @@ func (f *fixture) checkCluster(name string) {
 	if f.edition >= 3 {
 		f.checkThirdEdition(want, name == "backup")
 	}
-	f.checkFormat(name == "backup")
+	if !upgradesFirst {
+		f.checkFormat(name == "backup")
+	}
 	for i, s := range f.cluster.Nodes {
 		s.Stop()
 		f.checkErased(dirs[i])
@@ -201,12 +208,45 @@ func (f *fixture) checkConsumers(want expected) {
 	f.same("the records of the queue", f.read("jobs.>", "--queue", "workers", "--count", strconv.Itoa(len(unfinished))), unfinished)
 }
 
-// checkFormat checks that only a new node, which has restored a backup, has ended the rollback.
+// checkFormat checks that only a new node, which has restored a backup, has ended the rollback, and that the upgrade
+// changes no consumer.
 func (f *fixture) checkFormat(isNew bool) {
+	before := f.consumers()
 	got := decode[struct {
 		Previous int `json:"previous_format"`
 	}](f, "cluster", "upgrade", "--yes")
 	f.same("the use of format 21 before the command", got.Previous >= cluster.FormatUpgrade, isNew)
+	f.same("the consumers after the upgrade", f.consumers(), before)
+}
+
+// storedConsumer is what a cluster stores of a consumer.
+type storedConsumer struct {
+	Name, Kind    string
+	Filters       []string
+	Paused        bool
+	PausedUntil   string  `json:"paused_until"`
+	AckWait       float64 `json:"ack_wait_s"`
+	MaxDeliveries int     `json:"max_deliveries"`
+	DeadLetter    string  `json:"dead_letter"`
+	Expire        float64 `json:"expire_s"`
+	ImportNote    string  `json:"import_note"`
+	Unknown       int     `json:"unknown_partitions"`
+	Partitions    []struct {
+		Stream              string
+		Partition, Position int
+		Above               int `json:"finished_above"`
+	}
+}
+
+func (f *fixture) consumers() map[string]storedConsumer {
+	for ctx := harness.Context(f.t); f.exitCode(nil, "consumer", "ls") != 0; { // a partition answers only after its import
+		f.must(ctx.Err())
+	}
+	all := make(map[string]storedConsumer)
+	for _, c := range decode[[]storedConsumer](f, "consumer", "ls") {
+		all[c.Name] = decode[storedConsumer](f, "consumer", "show", c.Name)
+	}
+	return all
 }
 
 // checkErased looks for the erased records in the files of a node.

@@ -277,10 +277,8 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 	if state.Consumers == nil || t.Terms().Limits[auth.Consumers] == 0 {
 		return names
 	}
-	readable := slices.DeleteFunc(slices.Clone(state.Living()), func(st *cluster.Stream) bool { return !may(auth.Read, st.AllSubjects()) })
 	for c := range state.Consumers.All {
-		reads := func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) }
-		if may(auth.Read, c.Config.Filters) || slices.ContainsFunc(readable, reads) {
+		if may(auth.Read, c.Config.Filters) {
 			names = append(names, c.Name)
 		}
 	}
