@@ -25,7 +25,9 @@ import (
 
 // planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
 func planned(ctx context.Context, cn *cli.Connection, want *applyplan.File, prune bool) (steps []applyplan.Step, notes []string, err error) {
-	now, err := present(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream) bool { return prune || want.Reads(st) })
+	now, err := present(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream, inCatalog bool) bool {
+		return prune || !inCatalog && want.Reads(st)
+	})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -3,24 +3,16 @@ package apply
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"io"
-	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // makeStep makes one change. what begins its error.
@@ -37,20 +29,9 @@ func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan
 			return err
 		})
 	case s.Kind == applyplan.KindConsumer && s.Action == applyplan.Remove:
-		return cn.Consumers(ctx, what, func(ctx context.Context, api adminv1.ConsumerServiceClient) error {
-			_, err := api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: s.Name})
-			return err
-		})
+		return removeConsumers(ctx, cn, what, s)
 	case s.Kind == applyplan.KindConsumer:
-		return cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
-			if err := putConsumer(ctx, cl, s); err != nil {
-				if told, ok := errors.AsType[*client.Error](err); !ok || told.Code == wire.CodeUnknownOutcome {
-					what += cli.Unsure
-				}
-				return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: cn.Blamed(err)}
-			}
-			return nil
-		})
+		return putConsumer(ctx, cn, what, s)
 	case s.Kind == applyplan.KindRule:
 		return cn.Access(ctx, what, func(ctx context.Context, api adminv1.AccessServiceClient) (err error) {
 			if s.Action == applyplan.Remove {
@@ -92,28 +73,4 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applypla
 		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})
 	}
 	return nil, err
-}
-
-// putConsumer creates or changes a consumer. It joins the consumer with its settings, and leaves without finishing a record.
-func putConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
-	c, start := s.Consumer, client.FromFirst()
-	// A consumer reads all records of a stream that is newer than itself.
-	if c.FromNext && !slices.ContainsFunc(s.Differences, func(d applyplan.Difference) bool { return d.Key == "streams" }) {
-		start = client.FromNext()
-	}
-	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
-		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
-	}
-	var member io.Closer
-	more := client.MoreFilters(c.Filters[1:]...)
-	if c.Queue {
-		member, err = cl.Queue(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.OnDemand(),
-			client.AckWait(c.AckWait), client.MaxDeliveries(int(c.MaxDeliveries)), client.Backoff(c.Backoff...), client.DeadLetter(c.DeadLetter))
-	} else {
-		member, err = cl.Consumer(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.ManualCommit())
-	}
-	if err != nil {
-		return err
-	}
-	return member.Close()
 }

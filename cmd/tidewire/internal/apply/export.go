@@ -36,7 +36,7 @@ clients. A note on standard error names each of them.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			all := map[applyplan.Kind]bool{applyplan.KindConsumer: true, applyplan.KindRule: true, applyplan.KindQuota: true}
-			now, err := present(c.Context(), cn, "nothing was exported", all, func(*adminv1.Stream) bool { return true })
+			now, err := present(c.Context(), cn, "nothing was exported", all, func(*adminv1.Stream, bool) bool { return true })
 			if err != nil {
 				return err
 			}
@@ -53,8 +53,8 @@ clients. A note on standard error names each of them.`,
 }
 
 // present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error. Only the streams
-// for which needed is true must tell their consumers.
-func present(ctx context.Context, cn *cli.Connection, what string, kinds map[applyplan.Kind]bool, needed func(*adminv1.Stream) bool) (*applyplan.State, error) {
+// for which needed is true must tell their consumers. Its second argument says that the catalog defines consumers.
+func present(ctx context.Context, cn *cli.Connection, what string, kinds map[applyplan.Kind]bool, needed func(*adminv1.Stream, bool) bool) (*applyplan.State, error) {
 	now := &applyplan.State{Keep: map[applyplan.Thing]bool{}}
 	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
 	err := cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
@@ -64,8 +64,9 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 	if err == nil && kinds[applyplan.KindConsumer] {
 		err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 			all, unanswered, err := cli.ListConsumers(ctx, s, true)
+			inCatalog := slices.ContainsFunc(all, applyplan.InCatalog)
 			for _, st := range now.Streams {
-				if len(unanswered) > 0 && !needed(st) {
+				if len(unanswered) > 0 && !needed(st, inCatalog) {
 					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
 				}
 			}

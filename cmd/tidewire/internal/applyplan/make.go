@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -28,13 +29,15 @@ type Step struct {
 	Differences []Difference // empty for Remove, and for a rule
 
 	Stream, OldStream *adminv1.Stream
-	Mask              []string // the fields of Stream that Change sets
+	Mask              []string // the fields of Stream or Consumer that Change sets
 	Follows           bool     // an earlier step frees a subject of Stream
 	Consumers         []string // those that have positions in a stream that is removed
 
 	Consumer    Consumer
 	OldConsumer *adminv1.Consumer   // for Change
-	Removed     []*adminv1.Consumer // for Remove: all that have the name
+	Reads       string              // for Change: a stream that tells OldConsumer from others with its name; may be empty
+	Removed     []*adminv1.Consumer // for Remove: all that have the name, or one
+	ByID        bool                // for Remove: others with the name stay
 
 	Rule  auth.Rule  // with its ID for Remove
 	Quota auth.Quota // without limits for Remove
@@ -240,8 +243,8 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	}
 	old, lacking := map[claim][]*adminv1.Consumer{}, map[*adminv1.Consumer]bool{}
 	for _, c := range p.now.Consumers {
-		// A consumer goes with its last stream.
-		lacking[c] = slices.ContainsFunc(c.Streams, func(stream string) bool { return !removed[stream] })
+		// Outside the catalog, a consumer goes with its last stream.
+		lacking[c] = InCatalog(c) || !allRemoved(c.Streams, removed)
 		for _, at := range claims(c.Name, after.streams(c.Filters...), c.Filters...) {
 			old[at] = append(old[at], c)
 		}
@@ -250,22 +253,29 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		reads, twice := after.streams(c.Filters...), false
+		reads, twice, matches := after.streams(c.Filters...), false, 0
 		for _, at := range claims(c.Name, reads, c.Filters...) {
 			twice, wanted[at] = twice || wanted[at], true
 			for _, has := range old[at] {
 				if lacking[has] {
 					step, lacking[has] = p.changeConsumer(has, c), false
-					step.Differences = append(step.Differences, newStreams(has, reads, restoring)...)
+					if step.Reads = at.stream; InCatalog(has) {
+						matches++
+					} else {
+						step.Differences = append(step.Differences, newStreams(has, reads, restoring)...)
+					}
 				}
 			}
 		}
+		losesStreams := len(reads) == 0 && allRemoved(step.OldConsumer.GetStreams(), removed)
 		switch {
+		case matches > 1:
+			p.refuse(step.Thing, "would read the streams of %d consumers with this name: write them as a list, each with its own filter", matches)
 		case twice:
 			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: give one of them another name")
 		case c.DeadLetter != "" && before.overlaps(c.DeadLetter) && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
-		case len(step.Differences) == 0:
+		case len(step.Differences) == 0 && !losesStreams:
 		case len(reads) == 0:
 			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", prose.SomeNames(c.Filters))
 		case c.DeadLetter != "" && !after.overlaps(c.DeadLetter):
@@ -274,12 +284,17 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 			steps = append(steps, step)
 		}
 	}
-	return steps, p.removeConsumers(lacking)
+	return steps, p.removeConsumers(lacking, removed)
 }
 
-// removeConsumers returns the steps for the consumers that the file lacks. The cluster removes a consumer by its name,
-// and so all that have the name.
-func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool) (removals []Step) {
+// allRemoved reports whether there are streams, and all of them are removed.
+func allRemoved(streams []string, removed map[string]bool) bool {
+	return len(streams) > 0 && !slices.ContainsFunc(streams, func(stream string) bool { return !removed[stream] })
+}
+
+// removeConsumers returns the steps for the consumers that the file lacks. If one with a name stays, so do the others,
+// which may belong to other teams, unless their streams are removed.
+func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed map[string]bool) (removals []Step) {
 	exported, stays, byName := p.now.exported(), map[string]bool{}, map[string][]*adminv1.Consumer{}
 	for _, c := range p.want.Consumers {
 		stays[c.Name] = true
@@ -293,7 +308,14 @@ func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool) (removals 
 	for _, c := range p.now.Consumers {
 		t, all := Thing{KindConsumer, c.Name}, byName[c.Name]
 		switch {
-		case !lacking[c] || foreignConsumer(c, exported) != "":
+		case !lacking[c]:
+		case hasNoStream(c):
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune: %s", t, prose.SomeNames(c.Filters), noStream))
+		case foreignConsumer(c, exported) != "":
+		case stays[c.Name] && allRemoved(c.Streams, removed):
+			if p.removes(t) {
+				removals = append(removals, Step{Action: Remove, Thing: t, Removed: []*adminv1.Consumer{c}, ByID: true})
+			}
 		case stays[c.Name]:
 			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, prose.SomeNames(c.Filters)))
 		case c == all[0] && p.removes(t):
@@ -317,8 +339,8 @@ func claims(name string, streams []string, filters ...string) (all []claim) {
 	return all
 }
 
-// newStreams returns a difference if a consumer is not yet in all streams that its filter matches. Each stream has its own copy of the settings, and a
-// program that joins there first would make one with the defaults.
+// newStreams returns a difference if a consumer outside the catalog is not yet in all streams that its filter matches. Each
+// stream has its own copy of the settings, and a client that joins there first would make one with the defaults.
 func newStreams(old *adminv1.Consumer, reads []string, restoring map[string]bool) []Difference {
 	var more []string
 	has := slices.Sorted(slices.Values(old.Streams))
@@ -338,9 +360,19 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 	has.FromNext = c.FromNext
 	step := Step{Action: Change, Thing: Thing{KindConsumer, c.Name}, Consumer: c, OldConsumer: old}
 	step.Differences, _ = compare(has.fields(), c.fields())
+	if InCatalog(old) {
+		step.Mask = []string{"ack_wait", "max_deliveries", "backoff", "dead_letter", "expire"}
+	}
 	for _, d := range step.Differences {
-		// A consumer has passed over the records that its filter leaves out. A join without any setting keeps the old expire.
-		if d.Key == "kind" || d.Key == "filter" || d.Key == "expire" && c.Expire == 0 && !c.Queue {
+		addsFilters := d.Key == "filter" && definitions.Subset(has.Filters, c.Filters)
+		endsExpiry := d.Key == "expire" && c.Expire == 0 && !c.Queue // a join without any setting keeps the old one
+		switch {
+		case (addsFilters || endsExpiry) && !InCatalog(old):
+			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, which `tidewire cluster upgrade` begins, "+
+				"and a consumer that no NATS or Kafka client has created", d.Key, d.From, d.To)
+		case addsFilters:
+			step.Mask = append(step.Mask, "filters")
+		case d.Key == "kind", d.Key == "filter": // without a filter, it would skip the records that it has not processed
 			p.refuse(step.Thing, "cannot change %s from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`", d.Key, d.From, d.To, c.Name)
 		}
 	}

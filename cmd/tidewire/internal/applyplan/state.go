@@ -101,9 +101,19 @@ func (now *State) exported() *exportedStreams {
 	return all
 }
 
+// InCatalog reports whether the catalog defines a consumer. Otherwise each partition has a copy: before format 21, and
+// for NATS and Kafka clients.
+func InCatalog(c *adminv1.Consumer) bool { return c.Id != 0 }
+
+func hasNoStream(c *adminv1.Consumer) bool { return len(c.Streams) == 0 && c.UnknownPartitions == 0 }
+
+const noStream = "it has no stream, so a file cannot create it; `tidewire consumer rm` removes it"
+
 // foreignConsumer is foreignStream for a consumer.
 func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 	switch dead := c.Queue.GetDeadLetter(); {
+	case hasNoStream(c):
+		return noStream
 	case strings.HasSuffix(c.Name, ".redrive"):
 		return "it remembers the redrives of a queue"
 	case slices.ContainsFunc(c.Streams, func(stream string) bool { return strings.HasPrefix(c.Name, stream+".") }):

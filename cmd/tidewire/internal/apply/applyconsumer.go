@@ -1,0 +1,101 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// putConsumer creates or changes a consumer. It joins one that the catalog does not define, as before format 21, because
+// only a member can bring that to the partitions that lack it.
+func putConsumer(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
+	if s.Action == applyplan.Create || applyplan.InCatalog(s.OldConsumer) {
+		tooOld := false
+		err := cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+			err := defineConsumer(ctx, adminv1.NewConsumerAdminServiceClient(conn), s)
+			tooOld = status.Code(err) == codes.Unimplemented
+			return err
+		})
+		if !tooOld {
+			return err
+		}
+	}
+	return cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
+		if err := joinConsumer(ctx, cl, s); err != nil {
+			if told, ok := errors.AsType[*client.Error](err); !ok || told.Code == wire.CodeUnknownOutcome {
+				what += cli.Unsure
+			}
+			return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: cn.Blamed(err)}
+		}
+		return nil
+	})
+}
+
+func defineConsumer(ctx context.Context, api adminv1.ConsumerAdminServiceClient, s *applyplan.Step) error {
+	c := &s.Consumer
+	settings := &adminv1.ConsumerSettings{Filters: c.Filters, AckWait: durationpb.New(c.AckWait),
+		MaxDeliveries: uint32(c.MaxDeliveries), DeadLetter: c.DeadLetter, Expire: durationpb.New(c.Expire)}
+	for _, delay := range c.Backoff {
+		settings.Backoff = append(settings.Backoff, durationpb.New(delay))
+	}
+	if s.Action == applyplan.Change {
+		_, err := api.UpdateConsumer(ctx, &adminv1.UpdateConsumerRequest{Consumer: c.Name, Stream: s.Reads, Settings: settings, UpdateMask: maskOf(s)})
+		return err
+	}
+	kind := "positions"
+	if c.Queue {
+		kind = "queue"
+	}
+	_, err := api.CreateConsumer(ctx, &adminv1.CreateConsumerRequest{Consumer: c.Name, Kind: kind, Settings: settings, FromNext: c.FromNext})
+	return err
+}
+
+// joinConsumer joins a consumer with its settings, and leaves without processing a record.
+func joinConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
+	c, start := s.Consumer, client.FromFirst()
+	// A consumer reads all records of a stream that is newer than itself.
+	if c.FromNext && !slices.ContainsFunc(s.Differences, func(d applyplan.Difference) bool { return d.Key == "streams" }) {
+		start = client.FromNext()
+	}
+	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
+		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
+	}
+	var member io.Closer
+	more := client.MoreFilters(c.Filters[1:]...)
+	if c.Queue {
+		member, err = cl.Queue(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.OnDemand(),
+			client.AckWait(c.AckWait), client.MaxDeliveries(int(c.MaxDeliveries)), client.Backoff(c.Backoff...), client.DeadLetter(c.DeadLetter))
+	} else {
+		member, err = cl.Consumer(ctx, c.Name, c.Filters[0], more, start, client.JoinAll(), client.ExpireAfter(c.Expire), client.ManualCommit())
+	}
+	if err != nil {
+		return err
+	}
+	return member.Close()
+}
+
+func removeConsumers(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
+	return cn.Consumers(ctx, what, func(ctx context.Context, api adminv1.ConsumerServiceClient) (err error) {
+		if s.ByID {
+			_, err = api.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: s.Name, Id: s.Removed[0].Id})
+		} else {
+			_, err = api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: s.Name})
+		}
+		return err
+	})
+}
