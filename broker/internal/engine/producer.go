@@ -177,7 +177,12 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 }
 
 // Distance returns the round trip to a majority if the network is what batches wait for, and otherwise 0.
-func (p *Producer) Distance() time.Duration { return p.part.Raft.Distance() }
+func (p *Producer) Distance() time.Duration {
+	if p.part.Gone.Load() { // a batch can be acked after Release
+		return 0
+	}
+	return p.part.Raft.Distance()
+}
 
 // Flush sends the batches that producers have queued in a partition to its replicas, all in one entry.
 func Flush(part *replica.Partition) { part.Raft.Flush() }
