@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -29,6 +30,7 @@ type counts struct {
 type counted struct {
 	consumers.Range
 	records uint64
+	filters []string
 }
 
 // leftCounter counts the records of a partition that match filters.
@@ -137,7 +139,7 @@ func (a *Partition) countMatching(filters []string, ranges []consumers.Range, bu
 // ends before r does.
 func (c *leftCounter) update(now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
-	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start {
+	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.filters) {
 		now = counted{Range: consumers.Range{Start: r.Start, End: r.Start}}
 	}
 	if now.Start < r.Start {
@@ -150,7 +152,7 @@ func (c *leftCounter) update(now counted, r consumers.Range) counted {
 	}
 	n, until := c.count(consumers.Range{Start: now.End, End: r.End})
 	now.records += n
-	now.End = until
+	now.End, now.filters = until, c.filters
 	return now
 }
 

@@ -79,6 +79,10 @@ func (g *group) checkFiltersLocked() {
 		g.endLocked(refuse.FilterChanged(g.consumer.Name))
 		return
 	}
+	if g.queue != nil { // the records that it has passed would count as lag
+		g.queue.NoteSkipped(&g.partition.commands)
+		g.pumpLocked()
+	}
 	if g.filters = filters; g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
 		g.recalled = true
 		g.owner.Client.Recall()

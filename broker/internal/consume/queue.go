@@ -286,7 +286,7 @@ func (p *pump) offer(g *group, end uint64) {
 	now := nowMs()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if g.ended {
+	if g.ended || !slices.Equal(p.filters, g.filters) { // the next round reads them again
 		return
 	}
 	for _, r := range p.records {
