@@ -112,7 +112,13 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 				time.Sleep(rand.N(pick(5*time.Millisecond, 500*time.Millisecond)))
 			}
 		}},
-		{"move", 3, func(w *jobWorld) { w.placeOn("jobs", uint64(w.leader("jobs").id%3+1)) }},
+		{"move", 3, func(w *jobWorld) {
+			from, to := w.leader("jobs"), w.addMachine()
+			to.start()
+			w.await("join", patience, to.started)
+			w.placeOn("jobs", uint64(to.id), uint64(from.id%3+1), uint64((from.id+1)%3+1))
+			w.until("a new leader", func() bool { return w.leader("jobs") != from })
+		}},
 		{"rolling restart", 3, roll},
 		{"restart of the only node", 1, roll},
 		{"kill", 3, func(w *jobWorld) { w.leader("jobs").kill() }},
@@ -123,6 +129,7 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 			w := newJobWorld(newUpgradedCluster(t, c.nodes))
 			const rounds, keys = 30, "abcd--"
 			runs, done, next := map[string]int{}, 0, map[string]int{}
+			changed := make(chan struct{})
 			run := func(d client.Delivery) error {
 				name, key := fmt.Sprint(d.Offset), string(d.Key)
 				fails := d.Offset%7 == 3 && runs[name] == 0
@@ -130,7 +137,8 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 					w.fail("twice", "run %d of %s is delivery %d; %d jobs of its key are done", runs[name], d.Value, d.Deliveries, next[key])
 				}
 				if time.Sleep(rand.N(pick(time.Millisecond, 100*time.Millisecond))); d.Offset == 0 {
-					time.Sleep(15 * time.Second)
+					<-changed
+					time.Sleep(10 * time.Second)
 				}
 				if fails {
 					return errors.New("try again")
@@ -151,6 +159,7 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 			}
 			time.Sleep(100*time.Millisecond + rand.N(200*time.Millisecond))
 			c.change(w)
+			close(changed)
 			w.until("the end of all jobs", func() bool { return done >= rounds*len(keys) })
 			if time.Sleep(time.Second); done != rounds*len(keys) {
 				t.Errorf("%d runs of %d jobs have succeeded", done, rounds*len(keys))
