@@ -32,6 +32,7 @@ type trial struct {
 	writers map[string]int  // how many still run, by name
 	checks  []func()        // run after the recovery
 	counts  map[string]int  // shows that the run has done something
+	harm    []string        // the faults that may come
 	victim  *machine        // the only machine that loses synced data
 	careful bool            // the workloads make no mistakes on purpose
 	oldCopy *Image          // of the victim's disk
@@ -57,11 +58,13 @@ func TestSeed(t *testing.T) {
 		r.checkProgress(choose(t, "faults", *flagFaults, faults, lastingFaults))
 	case "why":
 		r.careful = true
+		r.harm = choose(t, "faults", *flagFaults, causes, namesOf(causes))
 		r.startWorkloads(work)
-		r.checkWhy(choose(t, "faults", *flagFaults, causes, namesOf(causes)))
+		r.checkWhy(r.harm)
 	case "safety":
+		r.harm = choose(t, "faults", *flagFaults, faults, harm)
 		r.startWorkloads(work)
-		r.injectFaults(choose(t, "faults", *flagFaults, faults, harm))
+		r.injectFaults(r.harm)
 	default:
 		t.Fatalf("-mode %q: want safety, progress or why", mode)
 	}

@@ -72,10 +72,13 @@ func (s *shape) value(id string) []byte {
 	return []byte(id + " " + strings.Repeat("x", s.largestValue-rand.N(s.largestValue/2)))
 }
 
+// losingFaults lose synced data, so each stream needs several replicas.
+var losingFaults = []string{"wipe", "flip", "badwal", "oldcopy"}
+
 // possible removes the faults and workloads that this cluster is too small for.
 func (r *trial) possible(names []string) []string {
-	needReplicas, needNodes := []string{"wipe", "flip", "badwal", "oldcopy"}, []string{"oneway", "recover"}
+	needNodes := []string{"oneway", "recover"}
 	return slices.DeleteFunc(names, func(name string) bool {
-		return r.replicas == 1 && slices.Contains(needReplicas, name) || r.nodes == 1 && slices.Contains(needNodes, name)
+		return r.replicas == 1 && slices.Contains(losingFaults, name) || r.nodes == 1 && slices.Contains(needNodes, name)
 	})
 }

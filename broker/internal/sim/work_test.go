@@ -26,6 +26,7 @@ var workloads = map[string]func(*trial){
 	"group":     (*trial).groupWork,
 	"batches":   (*trial).batchWork,
 	"queue":     (*trial).queueWork,
+	"model":     (*trial).modelWork,
 	"kv":        (*trial).kvWork,
 	"grpc":      (*trial).grpcWork,
 	"http":      (*trial).httpWork,
