@@ -124,6 +124,13 @@ func (b *billing) update(filters string) error {
 	return b.admin.UpdateConsumer(b.soon(), admin.Consumer{Name: "billing", Filters: strings.Fields(filters)})
 }
 
+func (b *billing) leaveB() {
+	b.is(b.world.admin(b.third, func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewConsumerServiceClient(c).DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "b"})
+		return err
+	}), nil)
+}
+
 // whileDown calls change while stream b is down.
 func (b *billing) whileDown(change func()) {
 	b.third.cutPower()
@@ -255,10 +262,7 @@ func TestConsumersWithOneName(t *testing.T) {
 	b.hasFilters("*.x")
 	b.drains("*.x", "b.x2")
 
-	b.is(b.world.admin(b.third, func(ctx context.Context, c *grpc.ClientConn) error {
-		_, err := adminv1.NewConsumerServiceClient(c).DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "b"})
-		return err
-	}), nil)
+	b.leaveB()
 	b.put("a.x3 b.x3")
 	b.lags(1)
 	b.drains("*.x", "a.x3 b.x1 b.x2 b.x3")
@@ -277,6 +281,23 @@ func TestConsumerOutlivesItsStream(t *testing.T) {
 	b.put("a.x2")
 	b.lags(1)
 	b.drains("a.x", "a.x2", client.FromNext())
+}
+
+func TestUndeletedStreamHasItsConsumer(t *testing.T) {
+	b := newBilling(newCluster(t, 3))
+	b.put("a.x1")
+	b.drains("*.x", "a.x1")
+	b.put("a.x2")
+	whileDeleted := func(change func()) {
+		id := b.leadersCatalog().Stream("a").ID
+		b.is(b.c.DeleteStream(b.soon(), "a", false), nil)
+		change()
+		must(b.third.node().Catalog.UndeleteStream(b.soon(), id))
+	}
+	whileDeleted(b.leaveB)
+	b.lags(1)
+	whileDeleted(func() { b.is(b.admin.SeekConsumer(b.soon(), "billing", admin.ToFirst()), nil) })
+	b.lags(2)
 }
 
 // withCopies has a consumer as version 0.2.0 stores it. The result checks that it continues where it was.

@@ -33,8 +33,8 @@ func TestAcksOfALostConsumerReachNoOther(t *testing.T) {
 		w.publishNamed(acked, "job")
 		must(doomed.Fetch(w.ctx, 1, time.Minute))[0].Ack()
 		w.ok(doomed.Close(), "ack")
-		w.crashAndCorrupt("doomed")
-		for want := range uint64(2) { // new acks count, also after the next crash
+		w.crashAndCorrupt("\x06doomed") // with its length, as only the partition has it
+		for want := range uint64(2) {   // new acks count, also after the next crash
 			w.checkLost(acked)
 			idle := must(w.connect().Queue(w.ctx, "idle", "a"))
 			job := must(idle.Fetch(w.ctx, 1, time.Minute))[0]

@@ -15,7 +15,11 @@ import (
 )
 
 func TestNewSubjectsMergeNoConsumerOfASilentStream(t *testing.T) {
-	w := newCluster(t, 3)
+	t.Run("copies", func(t *testing.T) { testNewSubjects(t, newUpgradedCluster(t, 3), wire.CodeUndecided) })
+	t.Run("catalog", func(t *testing.T) { testNewSubjects(t, newCluster(t, 3), wire.CodeConsumerExists) })
+}
+
+func testNewSubjects(t *testing.T, w *world, whileDown wire.Code) {
 	w.create(&adminv1.Stream{Name: "eu", Subjects: []string{"eu.a"}})
 	w.create(&adminv1.Stream{Name: "us", Subjects: []string{"us.a"}, Replicas: 1})
 	w.create(&adminv1.Stream{Name: "idle", Subjects: []string{"idle.a"}})
@@ -33,8 +37,8 @@ func TestNewSubjectsMergeNoConsumerOfASilentStream(t *testing.T) {
 	add("eu", "us.b", wire.CodeConsumerExists)
 	down.kill()
 	time.Sleep(10 * time.Second)
-	add("eu", "us.b", wire.CodeUndecided)
-	add("us", "eu.b", wire.CodeUndecided)
+	add("eu", "us.b", whileDown)
+	add("us", "eu.b", whileDown)
 	add("idle", "us.c", 0)
 }
 

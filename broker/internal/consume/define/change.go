@@ -40,7 +40,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 		case r.PauseUntil != nil:
 			next.PausedUntil, err = *r.PauseUntil, d.mayPause(ctx, r, streams)
 		default:
-			moved, err = d.seek(ctx, *r, next, streams)
+			moved, err = d.seek(ctx, state, *r, next, streams)
 		}
 		if err != nil || r.Check {
 			return nil, err
@@ -70,7 +70,12 @@ func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams [
 }
 
 // seek adds a seek to next, and returns what it does in the partitions that answer.
-func (d *Definer) seek(ctx context.Context, r api.ConsumerChange, next *definitions.Consumer, streams []*cluster.Stream) ([]api.ConsumerState, error) {
+func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.ConsumerChange, next *definitions.Consumer,
+	streams []*cluster.Stream) ([]api.ConsumerState, error) {
+	all := streams
+	if r.Streams == nil {
+		all = append(deletedOf(state, next), streams...)
+	}
 	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
 	for _, st := range streams {
 		if r.Streams = append(r.Streams, st.ID); st.FromBackup() { // the backup may still bring offsets
@@ -85,7 +90,7 @@ func (d *Definer) seek(ctx context.Context, r api.ConsumerChange, next *definiti
 			s.reports[key], previews[key] = &report{Offset: p.To}, p
 		}
 	}
-	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, streams, start)
+	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, all, start)
 }
 
 // leave returns the change that removes streams from a consumer. With its last stream, it deletes the consumer.
@@ -99,7 +104,7 @@ func leave(state *cluster.State, old *definitions.Consumer, streams []*cluster.S
 	}
 	addMove(next, definitions.Drop, streams, wire.Start{})
 	c := &change{Edit: state.Consumers.Edit(old.Name, next), streams: streams, await: question{Moved: true}}
-	if len(streamsOf(state, next)) == 0 {
+	if len(streamsOf(state, next))+len(deletedOf(state, next)) == 0 {
 		c.Put, c.Delete = nil, []uint64{old.ID}
 	}
 	return c
