@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
@@ -73,8 +74,9 @@ func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consum
 	return errNoDeclare
 }
 
-func (*adapter) KafkaStreams(context.Context) (map[string][]uint64, []SilentPartition) {
-	return nil, nil
+func (a *adapter) ConsumerPage(ctx context.Context, _ api.ConsumerRange) (page api.ConsumerPage) {
+	page.States, page.Silent = a.cfg.Consumers.Consumers(ctx, "")
+	return page
 }
 
 func (a *adapter) Eraser() (Erasures, error) {

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,10 @@ import (
 type consumersRequest struct {
 	Name   string              `json:"name,omitempty"` // empty: all
 	Change *api.ConsumerChange `json:"change,omitempty"`
+
+	// Range limits a request for all consumers. Older versions ignore it.
+	Range   api.ConsumerRange `json:"range,omitzero"`
+	through string            // see lastOfPage
 
 	Stamp Stamp `json:"stamp,omitzero"`
 	// Routine asks for less exact counts, as every node asks all the time.
@@ -64,7 +69,8 @@ type State struct {
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64
-	// Coordinated is only in that element too.
+	// Through and Coordinated are only in that element too.
+	Through     string   `json:",omitempty"` // see api.ConsumerPage
 	Coordinated []Reader `json:",omitempty"`
 
 	// OfDoor is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
@@ -110,14 +116,14 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	cs.idle.use(time.Now(), r.InUse...)
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
-	forSamples := int64(sampleBytes)
+	forSamples, everyone := int64(sampleBytes), r.Name == "" && r.Range.After == "" && r.through == ""
 	if r.Change != nil {
 		budget = previewBytes
 	} else if r.Routine {
 		budget = routineBytes
 	}
 	for _, p := range cs.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
+		if p.Gone.Load() || !p.Raft.IsLeader() || !r.Range.HasStream(p.Stream().ID) || r.Change != nil && !concerns(r.Change, p) {
 			continue
 		}
 		if r.Change != nil {
@@ -133,12 +139,12 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		case r.Name != "":
 			states = Of(p).States(r.Name)
 		case r.Watched:
-			states, idle = Of(p).splitStates(1)
+			states, idle = Of(p).splitStates(1, nil)
 		default:
-			states, idle = Of(p).splitStates(math.MaxInt)
+			states, idle = Of(p).splitStates(math.MaxInt, func(name string) bool { return r.Range.HasName(name, r.through) })
 		}
 		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
-		Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
+		Of(p).countLeft(states, everyone, &budget, &forOldest)
 		Of(p).pace.addProgress(states, time.Now())
 		if Of(p).lookAtLeft(states, &forOldest); r.Watched {
 			Of(p).sampleMatch(states, &forSamples)
@@ -184,6 +190,7 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 			leading = append(leading, p)
 		}
 	}
+	r.through = cs.lastOfPage(r.Range)
 	states, err := cs.consumersHere(r)
 	states = slices.DeleteFunc(states, func(s State) bool { return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}] })
 	leads := make([]uint64, 0, len(leading))
@@ -192,7 +199,7 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 			leads = append(leads, p.Group)
 		}
 	}
-	last := State{Leads: leads}
+	last := State{Leads: leads, Through: r.through}
 	if !r.Settings && !r.Groups {
 		last.Coordinated = cs.Readers(r.Name)
 	}
@@ -218,7 +225,9 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	size := p.Bytes()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, c := range choose() {
+	chosen := choose()
+	all = slices.Grow(all, len(chosen))
+	for _, c := range chosen {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
 			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}}
 		s.skippedBelow, s.skippedAbove = p.SkippedIn(0, c.Floor), p.SkippedIn(max(c.Floor, start), high)
@@ -280,23 +289,30 @@ func (a *Partition) namedLocked(name string) []*consumers.Consumer {
 	return nil
 }
 
-// everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
-// valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing. enough may be nil. If it returns true
-// after an answer, the call does not wait for the other nodes.
-func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []api.ConsumerState, answered map[uint64]bool, err error) {
-	states, readers, answered, err := cs.askEveryone(ctx, request, enough)
-	for i := range states {
-		states[i].Readers = states[i].Unwatched
-		all = append(all, states[i].ConsumerState)
-	}
-	addReaders(all, readers)
-	return all, answered, err
+// answers is what the nodes have said to a consumersRequest.
+type answers struct {
+	states   []State
+	readers  []Reader
+	answered map[uint64]bool // the groups of the partitions that are covered; only valid if the request changes nothing
+	through  string          // see api.ConsumerPage
 }
 
-// askEveryone is everywhere with the answers as the nodes give them.
-func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(map[uint64]bool) bool) (
-	all []State, readers []Reader, answered map[uint64]bool, err error) {
-	answered = make(map[uint64]bool)
+// described returns the states with the members of Kafka groups.
+func (a *answers) described() (all []api.ConsumerState) {
+	all = slices.Grow(all, len(a.states))
+	for i := range a.states {
+		all = append(all, a.states[i].ConsumerState)
+		all[i].Readers = a.states[i].Unwatched
+	}
+	addReaders(all, a.readers)
+	return all
+}
+
+// askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the answers of the others are
+// valid. enough may be nil. If it returns true after an answer, the call does not wait for the other nodes.
+func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (got answers, err error) {
+	answered := make(map[uint64]bool)
+	got.answered = answered
 	catalog := cs.Catalog.State()
 	if !request.Routine {
 		request.Stamp = StampOf(catalog)
@@ -307,7 +323,10 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 			continue
 		}
 		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
-			readers = append(readers, r.Reply[last].Coordinated...)
+			got.readers = append(got.readers, r.Reply[last].Coordinated...)
+			if through := r.Reply[last].Through; through != "" {
+				got.through = min(cmp.Or(got.through, through), through)
+			}
 			for _, group := range r.Reply[last].Leads {
 				answered[group] = true
 			}
@@ -318,30 +337,36 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 				}
 			}
 		}
+		got.states = slices.Grow(got.states, len(r.Reply))
 		for _, s := range r.Reply {
 			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
-				all = append(all, s)
+				got.states = append(got.states, s)
 			}
 		}
 		if enough != nil && enough(answered) {
 			break
 		}
 	}
-	return all, readers, answered, err
+	return got, err
 }
 
-// AskSettings asks all nodes for the settings of a consumer; see everywhere.
+// AskSettings asks all nodes for the settings of a consumer; see askEveryone.
 func (cs *Consumers) AskSettings(ctx context.Context, name string, enough func(answered map[uint64]bool) bool) []State {
-	found, _, _, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Settings: true}, enough)
-	return found
+	got, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Settings: true}, enough)
+	return got.states
 }
 
-// Consumers implements admin.Consumers. If all nodes answer and none leads a partition, that partition is usually new or
-// changes its leader. Consumers then asks again, for up to peer.StatusTime in all.
-func (cs *Consumers) Consumers(ctx context.Context, name string) (found []api.ConsumerState, silent []api.SilentPartition) {
+// Consumers implements admin.Consumers.
+func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.ConsumerState, []api.SilentPartition) {
+	got, silent := cs.askPatiently(ctx, consumersRequest{Name: name}, cs.Catalog.State().Living())
+	return got.described(), silent
+}
+
+// askPatiently asks all nodes. If all nodes answer and none leads a partition, that partition is usually new or
+// changes its leader. It then asks again, for up to peer.StatusTime in all.
+func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest, streams []*cluster.Stream) (answers, []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	request, streams := consumersRequest{Name: name}, cs.Catalog.State().Living()
 	found, silent, err := cs.describe(ctx, request, streams)
 	for wait := 10 * time.Millisecond; err == nil && len(silent) > 0; wait = min(2*wait, peer.StatusTime/8) {
 		select {
@@ -362,8 +387,8 @@ func (cs *Consumers) Consumers(ctx context.Context, name string) (found []api.Co
 func (cs *Consumers) Routine(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, silent, _ = cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
-	return found, silent
+	got, silent, _ := cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
+	return got.described(), silent
 }
 
 // OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
@@ -373,15 +398,15 @@ func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []
 	all := func(answered map[uint64]bool) bool {
 		return !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] })
 	}
-	found, answered, _ := cs.everywhere(ctx, consumersRequest{Routine: true}, all)
-	return slices.DeleteFunc(found, func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(answered)
+	got, _ := cs.askEveryone(ctx, consumersRequest{Routine: true}, all)
+	return slices.DeleteFunc(got.described(), func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(got.answered)
 }
 
 // describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
 // error names the nodes that did not answer; the other results are valid with it.
-func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (found []api.ConsumerState, silent []api.SilentPartition, err error) {
-	found, answered, err := cs.everywhere(ctx, r, nil)
-	return found, cs.unanswered(streams, answered), err
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (got answers, silent []api.SilentPartition, err error) {
+	got, err = cs.askEveryone(ctx, r, nil)
+	return got, cs.unanswered(streams, got.answered), err
 }
 
 // unanswered returns the partitions of streams that still exist, except those of the answered groups.
@@ -423,19 +448,15 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChan
 			return nil, err
 		}
 	}
-	states, _, _, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
-	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(states, func(s State) bool { return s.Kafka }) {
+	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
+	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
 		return nil, external.CannotPause(change.Name)
 	}
 	if errors.Is(err, raft.ErrNoPeer) && env.ToWire(err) == nil { // a refusal by another node says more
 		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 			Message: "a node that may lead a partition of the consumer does not answer: repeat the call"}
 	}
-	changed := make([]api.ConsumerState, len(states))
-	for i := range states {
-		changed[i] = states[i].ConsumerState
-	}
-	return changed, err
+	return got.described(), err
 }
 
 // Preview returns what a seek would do in the partitions that some servers lead, as far as they answer.

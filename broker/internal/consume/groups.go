@@ -15,11 +15,11 @@ func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, si
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	streams := cs.Catalog.State().Living()
-	found, _, answered, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Groups: true}, func(answered map[uint64]bool) bool {
+	got, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Groups: true}, func(answered map[uint64]bool) bool {
 		return len(cs.unanswered(streams, answered)) == 0
 	})
-	found = slices.DeleteFunc(found, func(s State) bool { return s.Stream.Deleted != 0 })
-	return found, cs.unanswered(streams, answered)
+	found = slices.DeleteFunc(got.states, func(s State) bool { return s.Stream.Deleted != 0 })
+	return found, cs.unanswered(streams, got.answered)
 }
 
 // groupsHere answers Groups for the partitions that this node leads.

@@ -87,9 +87,13 @@ func (cs *Consumers) findIdle(now time.Time) {
 }
 
 // splitLocked returns the consumers that the node watches, in the order of their names, and some that it skips.
-func (a *Partition) splitLocked(mostSkipped int) (watched, skipped []*consumers.Consumer) {
+// Unless wanted is nil, it returns only those with a wanted name.
+func (a *Partition) splitLocked(mostSkipped int, wanted func(string) bool) (watched, skipped []*consumers.Consumer) {
 	idle := a.consumers.idle.current()
 	for c := range a.state.All() {
+		if wanted != nil && !wanted(c.Name) {
+			continue
+		}
 		if !idle[c.Name] || !a.ofKafkaLocked(c) {
 			watched = append(watched, c)
 		} else if len(skipped) < mostSkipped {
@@ -102,15 +106,15 @@ func (a *Partition) splitLocked(mostSkipped int) (watched, skipped []*consumers.
 
 // Watched is States for the consumers that the node watches.
 func (a *Partition) Watched() []State {
-	watched, _ := a.splitStates(0)
+	watched, _ := a.splitStates(0, nil)
 	return watched
 }
 
 // splitStates is splitLocked with the states of the consumers.
-func (a *Partition) splitStates(mostSkipped int) (watched, skipped []State) {
+func (a *Partition) splitStates(mostSkipped int, wanted func(string) bool) (watched, skipped []State) {
 	n := 0
 	all := a.statesOf(func() []*consumers.Consumer {
-		watched, skipped := a.splitLocked(mostSkipped)
+		watched, skipped := a.splitLocked(mostSkipped, wanted)
 		n = len(watched)
 		return append(watched, skipped...)
 	})
@@ -130,6 +134,6 @@ func (cs *Consumers) Watched(ctx context.Context) (found []api.ConsumerState, si
 		r.InUse = append(r.InUse, reader.Consumer)
 	}
 	r.InUse = slices.Compact(r.InUse)
-	found, silent, _ = cs.describe(ctx, r, cs.Catalog.State().Living()) // silent says more than the error
-	return found, silent
+	got, silent, _ := cs.describe(ctx, r, cs.Catalog.State().Living()) // silent says more than the error
+	return got.described(), silent
 }

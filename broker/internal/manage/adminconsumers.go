@@ -53,13 +53,6 @@ func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*cluster.Stre
 	return a.manager.consumers.Definer(intent != scope.ToCreate && q.ID == 0).Declare(ctx, streams, q, who)
 }
 
-func (a *adminNode) KafkaStreams(ctx context.Context) (map[string][]uint64, []api.SilentPartition) {
-	found, silent := a.manager.consumers.Groups(ctx, "")
-	streams := make(map[string][]uint64)
-	for i := range found {
-		if c := &found[i]; c.Kafka {
-			streams[c.Name] = append(streams[c.Name], c.StreamID)
-		}
-	}
-	return streams, silent
+func (a *adminNode) ConsumerPage(ctx context.Context, r api.ConsumerRange) api.ConsumerPage {
+	return a.manager.consumers.Page(ctx, r)
 }

@@ -72,7 +72,9 @@ type Consumer struct {
 	// and if this message sums up several consumers.
 	Id uint64 `protobuf:"varint,22,opt,name=id,proto3" json:"id,omitempty"`
 	// What `tidewire cluster upgrade` or a restore had to decide, because the partitions differed. An update clears it.
-	ImportNote    string `protobuf:"bytes,23,opt,name=import_note,json=importNote,proto3" json:"import_note,omitempty"`
+	ImportNote string `protobuf:"bytes,23,opt,name=import_note,json=importNote,proto3" json:"import_note,omitempty"`
+	// If this message sums up several consumers, and at least one has an id: each of them, without partition_states.
+	SameName      []*Consumer `protobuf:"bytes,24,rep,name=same_name,json=sameName,proto3" json:"same_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +268,13 @@ func (x *Consumer) GetImportNote() string {
 		return x.ImportNote
 	}
 	return ""
+}
+
+func (x *Consumer) GetSameName() []*Consumer {
+	if x != nil {
+		return x.SameName
+	}
+	return nil
 }
 
 // QueueSettings are the settings that a client gave a queue.
@@ -886,7 +895,7 @@ type ListConsumersResponse struct {
 	Consumers []*Consumer `protobuf:"bytes,1,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	// Asks for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// Partitions without a leader that answers. Consumers that have read only these are missing from the list.
+	// Partitions without a leader that answers. Consumers without an id that have read only these are missing from the list.
 	Unanswered []*UnansweredPartitions `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	// The list lacks consumers in streams that the caller sees, because the caller may not read all that they read.
 	Withheld      bool `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
@@ -2070,7 +2079,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf6\x06\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\a\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -2098,7 +2107,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x05kafka\x18\x15 \x01(\bR\x05kafka\x12\x0e\n" +
 	"\x02id\x18\x16 \x01(\x04R\x02id\x12\x1f\n" +
 	"\vimport_note\x18\x17 \x01(\tR\n" +
-	"importNote\"\xc2\x01\n" +
+	"importNote\x128\n" +
+	"\tsame_name\x18\x18 \x03(\v2\x1b.tidewire.admin.v1.ConsumerR\bsameName\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -2305,47 +2315,48 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	25, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
 	24, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
 	25, // 7: tidewire.admin.v1.Consumer.paused_until:type_name -> google.protobuf.Timestamp
-	24, // 8: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	24, // 9: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	25, // 10: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 11: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	24, // 12: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	24, // 13: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
-	4,  // 14: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	24, // 15: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	24, // 16: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	25, // 17: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	25, // 18: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
-	24, // 19: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
-	24, // 20: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
-	0,  // 21: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 22: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 23: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	25, // 24: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 25: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	7,  // 26: tidewire.admin.v1.SeekConsumerResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	19, // 27: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 28: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 29: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 30: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 31: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 32: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
-	17, // 33: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	20, // 34: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	22, // 35: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 36: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 37: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 38: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 39: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 40: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
-	18, // 41: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	21, // 42: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	23, // 43: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	36, // [36:44] is the sub-list for method output_type
-	28, // [28:36] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	0,  // 8: tidewire.admin.v1.Consumer.same_name:type_name -> tidewire.admin.v1.Consumer
+	24, // 9: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	24, // 10: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	25, // 11: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 12: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
+	24, // 13: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	24, // 14: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	4,  // 15: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
+	24, // 16: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	24, // 17: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	25, // 18: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	25, // 19: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	24, // 20: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	24, // 21: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
+	0,  // 22: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 23: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 24: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	25, // 25: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 26: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	7,  // 27: tidewire.admin.v1.SeekConsumerResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	19, // 28: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 29: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 30: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 31: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 32: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 33: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:input_type -> tidewire.admin.v1.DeleteStreamConsumerRequest
+	17, // 34: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	20, // 35: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	22, // 36: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 37: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 38: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 39: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 40: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 41: tidewire.admin.v1.ConsumerService.DeleteStreamConsumer:output_type -> tidewire.admin.v1.DeleteStreamConsumerResponse
+	18, // 42: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	21, // 43: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	23, // 44: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	37, // [37:45] is the sub-list for method output_type
+	29, // [29:37] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

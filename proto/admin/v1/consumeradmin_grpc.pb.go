@@ -32,13 +32,17 @@ const (
 // ConsumerAdminService creates, updates, pauses and resumes consumer groups and work queues. The caller needs the
 // permissions of a member.
 //
-// Each partition stores its own copy of a consumer. If a call fails with UNAVAILABLE or times out, it may have changed
-// only some partitions. All calls are idempotent, so repeat it.
+// A change applies to all partitions or to none. It also works while partitions are down: they follow when they return.
+// All calls are idempotent, so repeat one that fails with UNAVAILABLE or times out.
+//
+// Below data format 21, each partition stores its own copy of a consumer. All partitions must then answer, a failed call
+// may have changed only some, and filters can change only while there are no members. See `tidewire cluster upgrade`.
 type ConsumerAdminServiceClient interface {
 	// CreateConsumer creates a consumer in the streams that its filters match. It also succeeds if the consumer exists
 	// with this kind, these filters and the settings that are set. Otherwise the reason is CONSUMER_EXISTS.
 	CreateConsumer(ctx context.Context, in *CreateConsumerRequest, opts ...grpc.CallOption) (*CreateConsumerResponse, error)
-	// UpdateConsumer changes settings. Running members follow them. The filters can change only while there are no members.
+	// UpdateConsumer changes settings. Running members follow them. It can add a filter while members run, if all of them
+	// may read it. It cannot remove a filter that a running member has declared.
 	UpdateConsumer(ctx context.Context, in *UpdateConsumerRequest, opts ...grpc.CallOption) (*UpdateConsumerResponse, error)
 	// PauseConsumer stops the delivery to all members, also to those that join later. Members can still commit and ack
 	// the records that they have. Retention continues. A Kafka group cannot be paused.
@@ -102,13 +106,17 @@ func (c *consumerAdminServiceClient) ResumeConsumer(ctx context.Context, in *Res
 // ConsumerAdminService creates, updates, pauses and resumes consumer groups and work queues. The caller needs the
 // permissions of a member.
 //
-// Each partition stores its own copy of a consumer. If a call fails with UNAVAILABLE or times out, it may have changed
-// only some partitions. All calls are idempotent, so repeat it.
+// A change applies to all partitions or to none. It also works while partitions are down: they follow when they return.
+// All calls are idempotent, so repeat one that fails with UNAVAILABLE or times out.
+//
+// Below data format 21, each partition stores its own copy of a consumer. All partitions must then answer, a failed call
+// may have changed only some, and filters can change only while there are no members. See `tidewire cluster upgrade`.
 type ConsumerAdminServiceServer interface {
 	// CreateConsumer creates a consumer in the streams that its filters match. It also succeeds if the consumer exists
 	// with this kind, these filters and the settings that are set. Otherwise the reason is CONSUMER_EXISTS.
 	CreateConsumer(context.Context, *CreateConsumerRequest) (*CreateConsumerResponse, error)
-	// UpdateConsumer changes settings. Running members follow them. The filters can change only while there are no members.
+	// UpdateConsumer changes settings. Running members follow them. It can add a filter while members run, if all of them
+	// may read it. It cannot remove a filter that a running member has declared.
 	UpdateConsumer(context.Context, *UpdateConsumerRequest) (*UpdateConsumerResponse, error)
 	// PauseConsumer stops the delivery to all members, also to those that join later. Members can still commit and ack
 	// the records that they have. Retention continues. A Kafka group cannot be paused.

@@ -76,8 +76,8 @@ type Node interface {
 	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error
 	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
 	DeclaresConsumers() error
-	// KafkaStreams returns the ids of the streams in which only Kafka clients use a consumer, by its name.
-	KafkaStreams(context.Context) (map[string][]uint64, []api.SilentPartition)
+	// ConsumerPage returns the first consumers of a range. It needs a node for which Consumers succeeds.
+	ConsumerPage(context.Context, api.ConsumerRange) api.ConsumerPage
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
 	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
 	// Upgrade begins the newest data format, and returns the format before. With check it changes nothing.

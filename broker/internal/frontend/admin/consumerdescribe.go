@@ -42,6 +42,10 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 	}
 	if len(n.defined) == 1 && len(n.local().states) == 0 {
 		c.Id = n.defined[0].ID
+	} else if len(n.defined) > 0 {
+		for _, one := range n.each() {
+			c.SameName = append(c.SameName, one.describe(false))
+		}
 	}
 	members := make(map[string]struct{})
 	for i := range states {

@@ -69,6 +69,9 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	if list != nil {
 		l.state.Consumers, unwatched = consumersFor(v, &read)
 	}
+	if !inTime { // those of the catalog would seem to have no stream
+		l.state.Consumers = nil
+	}
 	activity := l.state.Activity
 	activity.Nodes = v.activity(activity.Nodes)
 
@@ -80,7 +83,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	l.Unwatched, l.Withheld = unwatched, make(map[uint64]bool)
 	for c, listed := range v.listed {
 		if !listed {
-			l.Withheld[c.stream] = true
+			l.Withheld[c.Stream] = true
 		}
 	}
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil

@@ -21,13 +21,7 @@ type viewer struct {
 	user    string                      // it may see the refusals and credentials of this user in any case
 
 	load   func() []api.ConsumerState // asks all nodes for their consumers
-	listed map[consumerIn]bool        // the verdicts of listable; nil: not loaded
-}
-
-// consumerIn identifies a consumer. Teams can use the same name in different streams.
-type consumerIn struct {
-	stream uint64
-	name   string
+	listed map[api.ConsumerIn]bool    // the verdicts of listable; nil: not loaded
 }
 
 func (s *Server) viewerOf(ctx context.Context) *viewer {
@@ -63,24 +57,22 @@ func (v *viewer) mayList(_ auth.Action, _ string, filters ...string) error {
 	return nil
 }
 
-// listable returns the states that ListConsumers would show, by consumer. It takes over all.
+// listable returns the consumers that ListConsumers would show. It takes over all.
 func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
-	v.listed = make(map[consumerIn]bool)
+	v.listed = make(map[api.ConsumerIn]bool)
 	mark := func(states []api.ConsumerState, listed bool) {
 		for i := range states {
-			v.listed[consumerIn{states[i].Stream.ID, states[i].Name}] = listed
+			v.listed[api.ConsumerIn{Stream: states[i].Stream.ID, Name: states[i].Name}] = listed
 		}
 	}
 	all = slices.DeleteFunc(all, func(c api.ConsumerState) bool { return !v.sees(c.Stream) })
-	slices.SortFunc(all, byPartition)
 	mark(all, false)
-	for len(all) > 0 {
-		n := ofFirst(all)
-		if defined, states := usable(v.catalog, all[0].Name, all[:n], v.mayList, toLook); len(states) > 0 {
-			mark(states, true)
-			shown = append(shown, &named{name: states[0].Name, defined: defined, states: states})
+	for name, states := range byName(v.catalog, all, func(string) bool { return true }) {
+		n := &named{name: name}
+		if n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook); !n.empty() {
+			mark(n.states, true)
+			shown = append(shown, n)
 		}
-		all = all[n:]
 	}
 	return shown
 }
@@ -94,7 +86,7 @@ func (v *viewer) seesConsumer(st *cluster.Stream, name string) bool {
 	if v.listed == nil && !v.lists([]string{">"}) {
 		v.listable(v.load())
 	}
-	if listed, known := v.listed[consumerIn{st.ID, name}]; known {
+	if listed, known := v.listed[api.ConsumerIn{Stream: st.ID, Name: name}]; known {
 		return listed
 	}
 	return v.lists(st.AllSubjects())

@@ -1,0 +1,125 @@
+package admin
+
+import (
+	"context"
+	"encoding/base64"
+	"iter"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// The default and the largest number of names in a page of ListConsumers.
+const usualNames, mostNames = 100, 1000
+
+// ListConsumers implements adminv1.ConsumerServiceServer. It leaves out what GetConsumer would refuse the caller.
+func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
+	if _, err := s.node.Consumers(); err != nil {
+		return nil, err
+	}
+	after, err := base64.RawURLEncoding.DecodeString(r.PageToken)
+	if err != nil {
+		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
+	}
+	unconfirmed := s.node.Confirm(ctx)
+	l := consumerList{request: r, room: min(int(r.PageSize), mostNames), out: new(adminv1.ListConsumersResponse)}
+	if l.room <= 0 {
+		l.room = usualNames
+	}
+	ask := api.ConsumerRange{After: string(after), Most: l.room + 1} // the extra name tells whether a page follows
+	if st := s.node.State().Stream(r.Stream); st != nil {
+		ask.Stream = st.ID
+	}
+	for {
+		page := s.node.ConsumerPage(ctx, ask)
+		if l.add(s.viewerOf(ctx), ask, page); l.out.NextPageToken != "" || page.Through == "" {
+			break
+		}
+		// The caller may not see some of the names, and a token must not reveal one.
+		if ask.After, ask.Most = page.Through, mostNames; len(page.Silent) > 0 {
+			ask.Most = 0 // each round waits for the silent partitions
+		}
+	}
+	sees := s.sees(ctx)
+	l.out.Unanswered = unanswered(l.silent, func(st *cluster.Stream) bool { return l.wants(st) && sees(st) })
+	if unconfirmed != nil && len(l.out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
+		return nil, unconfirmed
+	}
+	return l.out, nil
+}
+
+// consumerList collects the answer to ListConsumers.
+type consumerList struct {
+	request *adminv1.ListConsumersRequest
+	room    int // for further names
+	silent  []api.SilentPartition
+	out     *adminv1.ListConsumersResponse
+}
+
+func (l *consumerList) wants(st *cluster.Stream) bool {
+	return l.request.Stream == "" || st.Name == l.request.Stream
+}
+
+// add adds the consumers of a page. It sets the token if one does not fit.
+func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.ConsumerPage) {
+	out, inPage := l.out, func(name string) bool { return asked.HasName(name, page.Through) }
+	l.silent = append(l.silent, page.Silent...)
+	found := slices.DeleteFunc(page.States, func(c api.ConsumerState) bool { return !inPage(c.Name) || !l.wants(c.Stream) || !v.sees(c.Stream) })
+	for name, states := range byName(v.catalog, found, inPage) {
+		n := &named{name: name, silent: page.Silent}
+		n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook)
+		if out.Withheld = out.Withheld || len(n.states) < len(states); l.request.Stream != "" {
+			n.defined = n.in(v.catalog.Stream(l.request.Stream)).defined
+		}
+		if n.empty() {
+			continue
+		}
+		if l.room--; l.room < 0 {
+			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[len(out.Consumers)-1].Name))
+			return
+		}
+		if !l.request.Separate {
+			out.Consumers = append(out.Consumers, n.describe(false))
+			continue
+		}
+		for _, g := range n.each() {
+			one := g.describe(false)
+			one.Kafka = slices.ContainsFunc(g.states, func(c api.ConsumerState) bool {
+				return page.Kafka[api.ConsumerIn{Stream: c.Stream.ID, Name: name}]
+			})
+			out.Consumers = append(out.Consumers, one)
+		}
+	}
+}
+
+// byName sorts the states, and yields them name by name. It includes the wanted names of the catalog, which have no state
+// if they read no stream or if no partition answers.
+func byName(catalog *cluster.State, states []api.ConsumerState, wanted func(name string) bool) iter.Seq2[string, []api.ConsumerState] {
+	slices.SortFunc(states, byPartition)
+	var names []string
+	for i := range states {
+		names = append(names, states[i].Name)
+	}
+	if names = slices.Compact(names); catalog.Consumers != nil {
+		for c := range catalog.Consumers.All {
+			if wanted(c.Name) {
+				names = append(names, c.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return func(yield func(string, []api.ConsumerState) bool) {
+		for _, name := range slices.Compact(names) {
+			n := 0
+			for n < len(states) && states[n].Name == name {
+				n++
+			}
+			if !yield(name, states[:n:n]) {
+				return
+			}
+			states = states[n:]
+		}
+	}
+}
