@@ -40,6 +40,11 @@ var remedies = []remedy{
 	{kind: "consumer-stuck", form: "consumer reject --partition --stream", slow: true, plant: (*patient).failingJob},
 	{kind: "consumer-dropping", form: "consumer seek --stream", slow: true, atOnce: true, plant: rejectedJobs()},
 	{kind: "consumer-dead-letters", form: "consumer redrive", slow: true, atOnce: true, plant: rejectedJobs(client.DeadLetter("dead.orders"))},
+	{kind: "consumer-imported", form: "consumer confirm", atOnce: true, plant: (*patient).importedGroups},
+	{kind: "consumer-no-stream", form: "consumer rm", about: "consumer billing", atOnce: true, plant: func(p *patient) {
+		p.do("stream create orders", "pub orders a", "sub orders --as billing --count 1", "stream rm orders --yes")
+		p.then = func(string) { p.do("stream create new", "pub new a", "sub new --as billing --count 1") } // why needs its target
+	}},
 	{kind: "consumer-caught-up", form: "consumer seek", about: "billing", value: "first",
 		plant: after("stream create orders", "pub orders a", "sub orders --as billing --count 1")},
 

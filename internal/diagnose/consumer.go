@@ -32,8 +32,19 @@ var consumerChecks = []string{"consumers: a client uses them, they process recor
 // AboutConsumer is the name by which findings refer to the consumer.
 func AboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
 
+// ReadsNoStream reports whether a consumer has only its settings, as after the removal of its last stream.
+func ReadsNoStream(c *adminv1.Consumer) bool {
+	return len(c.Streams) == 0 && c.Partitions+c.UnknownPartitions == 0
+}
+
+// AllSilent reports whether a consumer has partitions, and none answers. Its lag and its members are then not known.
+func AllSilent(c *adminv1.Consumer) bool { return c.Partitions == 0 && c.UnknownPartitions > 0 }
+
 // describeConsumer says what a consumer does at present.
 func (s *Snapshot) describeConsumer(c *adminv1.Consumer) string {
+	if AllSilent(c) {
+		return fmt.Sprintf("reads %s; none of its partitions answers", prose.SomeNames(c.Filters))
+	}
 	return fmt.Sprintf("reads %s with %s; processes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c)) + s.delayed(c, "; ")
 }
 
@@ -88,6 +99,7 @@ func Temporary(expire time.Duration) bool { return expire > 0 && expire <= aband
 
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
+	examineImported(found, c)
 	var own Findings
 	crashes := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
 	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes { // it waits to expire, and nobody waits for its records
@@ -109,6 +121,17 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	*found = append(*found, own...)
 	s.examineLosing(found, c)
 	s.examineLost(found, c)
+}
+
+// examineImported adds a consumer whose definition the cluster had to choose.
+func examineImported(found *Findings, c *adminv1.Consumer) {
+	if c.ImportNote == "" {
+		return
+	}
+	found.add(levelWarning, "consumer-imported", AboutConsumer(c), "Consumer %s may not have the settings or streams that its application expects.", c.Name).
+		because("An upgrade or a restore had to choose them: %s. No offset has moved.", c.ImportNote).
+		do("Check its filters, streams and settings:", "consumer", "show", c.Name).
+		do("If they are wrong, change them in its application or with tidewire apply. If they are right:", "consumer", "confirm", c.Name)
 }
 
 // waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
@@ -338,6 +361,13 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
 		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the entire cluster:", "why")
+		return
+	}
+	if ReadsNoStream(c) {
+		found.add(levelNote, "consumer-no-stream", AboutConsumer(c), "Consumer %s reads no stream.", c.Name).
+			because("It keeps its settings, and reads any new stream that captures %s from the first record.", prose.SomeNames(c.Filters)).
+			do("See the streams:", "stream", "ls").
+			do("If the consumer is not needed any more, delete it:", "consumer", "rm", c.Name)
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {

@@ -23,8 +23,12 @@ func NodeList(nodes []uint64) string {
 
 // ConsumerUse says what a consumer reads, how far it is behind, and how many programs use it. Several teams may have its name.
 func ConsumerUse(c *adminv1.Consumer) string {
-	return fmt.Sprintf("It reads %s, has a lag of %s, and %s it.", prose.Printable(strings.Join(c.Filters, " and ")),
-		prose.Plural(c.Lag.GetRecords(), "record"), prose.Numbered(len(c.Members), "client uses", "clients use"))
+	lag := "a lag of " + prose.Plural(c.Lag.GetRecords(), "record")
+	if c.UnknownPartitions > 0 {
+		lag += fmt.Sprintf(" (%s not known)", prose.Plural(c.UnknownPartitions, "partition"))
+	}
+	return fmt.Sprintf("It reads %s, has %s, and %s it.", prose.Printable(strings.Join(c.Filters, " and ")),
+		lag, prose.Numbered(len(c.Members), "client uses", "clients use"))
 }
 
 // OffsetsText is a half-open range of offsets.

@@ -36,7 +36,8 @@ func Command(a *cli.App) *cobra.Command {
 		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
 	}
 	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerSeekCommand(a), consumerPauseCommand(a),
-		consumerResumeCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerRmCommand(a))
+		consumerResumeCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerConfirmCommand(a),
+		consumerRmCommand(a))
 	return c
 }
 
@@ -58,13 +59,59 @@ type consumerJSON struct {
 	PausedUntil   time.Time               `json:"paused_until,omitzero" doc:"when the pause ends, if it ends by itself"`
 	Unknown       uint32                  `json:"unknown_partitions,omitempty" doc:"partitions that do not answer; the other fields do not count them"`
 	Partitions    []consumerPartitionJSON `json:"partitions,omitempty" doc:"progress in each partition; only in consumer show"`
+
+	NoStream   bool           `json:"no_stream,omitempty" doc:"it reads no stream at present, so it has settings but no offsets"`
+	ImportNote string         `json:"import_note,omitempty" doc:"what an upgrade or a restore had to decide; consumer confirm clears it"`
+	SameName   []namesakeJSON `json:"same_name,omitempty" doc:"each consumer, if several have this name; the other fields sum them up"`
+
+	silent bool // no partition answers
 }
 
-func (c *consumerJSON) kindText() string {
-	if c.Kind == "positions" {
+// namesakeJSON is one of several consumers with a name.
+type namesakeJSON struct {
+	ID      uint64   `json:"id,omitempty" doc:"for consumer rm --id; NATS consumers and Kafka groups have none"`
+	Kind    string   `json:"kind" doc:"positions for a consumer group, or queue"`
+	Filters []string `json:"filters" doc:"the subjects that it gets"`
+	Streams []string `json:"streams" doc:"the streams that it reads"`
+}
+
+func (n *namesakeJSON) row() []string {
+	id, from := "without id", noStream
+	if n.ID != 0 {
+		id = fmt.Sprint("id ", n.ID)
+	}
+	if len(n.Streams) > 0 {
+		from = " from " + prose.SomeNames(n.Streams)
+	}
+	return []string{id, kindText(n.Kind) + ", reads " + strings.Join(n.Filters, " ") + from}
+}
+
+// oneByOne returns the consumers that c sums up.
+func oneByOne(c *adminv1.Consumer) []*adminv1.Consumer {
+	if len(c.SameName) > 0 {
+		return c.SameName
+	}
+	return []*adminv1.Consumer{c}
+}
+
+const noStream = " (no stream)"
+
+func (c *consumerJSON) readsText() string {
+	text := strings.Join(c.Filters, " ")
+	if c.NoStream {
+		text += noStream
+	}
+	if len(c.SameName) > 0 {
+		text += fmt.Sprintf(" (%d consumers)", len(c.SameName))
+	}
+	return text
+}
+
+func kindText(kind string) string {
+	if kind == "positions" {
 		return "group"
 	}
-	return c.Kind
+	return kind
 }
 
 type lagJSON struct {
@@ -140,6 +187,10 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
 		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
 	out.Paused, out.PausedUntil = c.PausedUntil != nil, pauseEnd(c.PausedUntil)
+	out.NoStream, out.silent, out.ImportNote = diagnose.ReadsNoStream(c), diagnose.AllSilent(c), c.ImportNote
+	for _, one := range c.SameName {
+		out.SameName = append(out.SameName, namesakeJSON{one.Id, one.Kind, append([]string{}, one.Filters...), append([]string{}, one.Streams...)})
+	}
 	if c.NextDue != nil {
 		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
 	}
@@ -212,11 +263,18 @@ func listConsumers(a *cli.App, all []consumerJSON, names, wide bool) {
 	if wide {
 		rows[0] = append(rows[0], "USED BY")
 	}
+	var imported []string
 	for i := range all {
 		one := &all[i]
-		row := append([]string{one.Name, one.kindText(), strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		row := append([]string{one.Name, kindText(one.Kind), one.readsText(), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
 		if one.Paused {
 			row[3] += " (paused)"
+		}
+		if one.ImportNote != "" {
+			imported = append(imported, one.Name)
+		}
+		if one.silent {
+			row[4] = "?"
 		}
 		if one.Unknown > 0 {
 			row[4] += fmt.Sprintf(" (%s not known)", prose.Plural(one.Unknown, "partition"))
@@ -227,6 +285,9 @@ func listConsumers(a *cli.App, all []consumerJSON, names, wide bool) {
 		rows = append(rows, row)
 	}
 	a.Headed(rows)
+	if len(imported) > 0 {
+		fmt.Fprintf(a.Err, "note: `tidewire consumer show` has an import note for %s\n", prose.SomeNames(imported))
+	}
 }
 
 func consumerShowCommand(a *cli.App) *cobra.Command {
@@ -239,6 +300,9 @@ func consumerShowCommand(a *cli.App) *cobra.Command {
 		Long: `Show a consumer group or queue, and its progress in each partition. All records below the
 committed offset are processed. The lag counts the records that the consumer still has to
 process. It says "at most" if the nodes have not counted all of them yet.
+
+A consumer keeps its settings when its last stream is removed, and reads any new stream that
+its filters match. If several consumers have the name, the command lists their ids.
 
 A NATS consumer has the name STREAM.NAME.`,
 		Example: "  tidewire consumer show billing\n  tidewire consumer show billing --json | jq .lag.records",
@@ -263,7 +327,13 @@ A NATS consumer has the name STREAM.NAME.`,
 
 func showConsumer(a *cli.App, one *consumerJSON) {
 	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", one.kindText()}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
+	rows := [][]string{{"name", one.Name}, {"kind", kindText(one.Kind)}, {"reads", one.readsText()}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
+	for i := range one.SameName {
+		rows = append(rows, one.SameName[i].row())
+	}
+	if one.ImportNote != "" {
+		rows = append(rows, []string{"import note", one.ImportNote})
+	}
 	if one.Kind == "queue" {
 		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
 		most := "no limit"
@@ -288,7 +358,9 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 			behind = "at most " + behind
 		}
 	}
-	if one.Unknown > 0 {
+	if one.silent {
+		behind = "not known, because no partition answers"
+	} else if one.Unknown > 0 {
 		behind += fmt.Sprintf("; %s not known", prose.Plural(one.Unknown, "partition"))
 	}
 	rows = append(rows, []string{"lag", behind})
@@ -308,7 +380,9 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
 	}
-	a.Details(rows)
+	if a.Details(rows); len(one.Partitions) == 0 {
+		return
+	}
 	table := [][]string{{"STREAM", "PARTITION", "COMMITTED", "NEXT OFFSET", "LAG", "BYTES", "AGE", "READ BY"}}
 	if one.Kind == "queue" {
 		table[0] = append(table[0][:7], "IN FLIGHT", "WAITING")

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -20,6 +22,7 @@ type removedConsumer struct {
 
 func consumerRmCommand(a *cli.App) *cobra.Command {
 	var stream string
+	var id uint64
 	var yes cli.Answer
 	var v *cli.View
 	var cn *cli.Connection
@@ -30,13 +33,17 @@ func consumerRmCommand(a *cli.App) *cobra.Command {
 		Long: `Remove a consumer group or queue with its offsets. The records stay. Running members get an
 error. A member that joins later creates a new consumer.
 
-Without --stream, it is removed from all streams that have a consumer of this name.`,
+Without --stream, it is removed from all streams that have a consumer of this name.
+If several consumers have the name, consumer show lists their ids, and --id removes one.`,
 		Example: "  tidewire consumer rm billing\n  tidewire consumer rm billing --yes\n  tidewire consumer rm billing --stream orders-yesterday",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			failed := "consumer " + args[0] + " was not removed"
 			if c.Flags().Changed("stream") && stream == "" {
 				return cli.Usage(c, errors.New("--stream is empty"))
+			}
+			if c.Flags().Changed("id") && (id == 0 || stream != "") {
+				return cli.Usage(c, errors.New("--id needs an id from consumer show, and excludes --stream"))
 			}
 			var one *adminv1.Consumer
 			err := cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
@@ -48,13 +55,22 @@ Without --stream, it is removed from all streams that have a consumer of this na
 				return err
 			}
 			from := fromStreams(one, stream)
+			if id != 0 {
+				all := oneByOne(one)
+				i := slices.IndexFunc(all, func(c *adminv1.Consumer) bool { return c.Id == id })
+				if i < 0 {
+					return &problem.Error{ID: explain.UnknownConsumer, What: failed, Err: fmt.Errorf("no consumer with this name has the id %d", id),
+						Todo: "see the consumers with `tidewire consumer show " + one.Name + "`"}
+				}
+				one, from = all[i], fmt.Sprintf(" (id %d)", id)
+			}
 			question := fmt.Sprintf("Remove consumer %s%s? %s", one.Name, from, cli.ConsumerUse(one))
 			if err := cn.ConfirmChange(c, "consumer", one.Name, question, yes); err != nil {
 				return err
 			}
 			err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				if stream != "" {
-					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream})
+				if stream != "" || id != 0 {
+					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream, Id: id})
 					return err
 				}
 				_, err := s.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: one.Name})
@@ -68,6 +84,7 @@ Without --stream, it is removed from all streams that have a consumer of this na
 	}
 	cn = a.Connection(c)
 	c.Flags().StringVar(&stream, "stream", "", "remove the consumer only from the stream `NAME`")
+	c.Flags().Uint64Var(&id, "id", 0, "remove only the consumer with this `ID`")
 	yes.FlagFor(c, "consumer")
 	completeConsumers(cn, c)
 	v = a.View(c, removedConsumer{})
@@ -79,12 +96,8 @@ func fromStreams(c *adminv1.Consumer, chosen string) string {
 	if chosen != "" {
 		return " from stream " + chosen
 	}
-	var names []string
-	for _, p := range c.PartitionStates {
-		names = append(names, p.Stream)
-	}
-	if names = slices.Compact(names); len(names) < 2 {
+	if len(c.Streams) < 2 {
 		return ""
 	}
-	return " from the streams " + prose.SomeNames(names)
+	return " from the streams " + prose.SomeNames(c.Streams)
 }

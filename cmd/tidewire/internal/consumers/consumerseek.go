@@ -29,6 +29,8 @@ type seekJSON struct {
 	Repeated  uint64 `json:"repeated" doc:"processed records that are redelivered"`
 	Skipped   uint64 `json:"skipped" doc:"unprocessed records that the consumer does not get"`
 	AtMost    bool   `json:"at_most,omitempty" doc:"repeated and skipped are upper limits: the nodes have not counted which records match the filters"`
+
+	Unanswered bool `json:"unanswered,omitempty" doc:"the partition does not answer, and follows the seek when it returns; its offsets and counts are not known, and 0"`
 }
 
 func consumerSeekCommand(a *cli.App) *cobra.Command {
@@ -43,6 +45,8 @@ func consumerSeekCommand(a *cli.App) *cobra.Command {
 		Short: "Reset the offsets of a consumer group or queue, to replay or skip records",
 		Long: `Reset the offsets of a consumer group or queue. The command first shows how many records
 this repeats or skips, and asks. Running members continue at the new offset at once.
+Partitions that do not answer follow when they return. A seek to an offset or with
+--partition needs its partition.
 
 If a queue moves forward, its acked records stay acked. After any other move, all records
 from the new offset on are redelivered.
@@ -57,7 +61,7 @@ WHERE is one of these, as in sub --from:
 			"  tidewire consumer seek billing 4711 --stream orders --partition 2",
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			ask := &adminv1.SeekConsumerRequest{Consumer: args[0], Stream: stream, ValidateOnly: true}
+			ask := &adminv1.SeekConsumerRequest{Consumer: args[0], Stream: stream, ValidateOnly: true, PartialPreview: true}
 			if c.Flags().Changed("partition") {
 				if stream == "" {
 					return cli.Usage(c, errors.New("--partition needs --stream"))
@@ -71,11 +75,11 @@ WHERE is one of these, as in sub --from:
 				return cli.Usage(c, err)
 			}
 			failed := "consumer " + args[0] + " was not moved"
-			var moves []*adminv1.Seek
+			var moves *adminv1.SeekConsumerResponse
 			seek := func() error {
 				err := cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 					got, err := s.SeekConsumer(ctx, ask)
-					moves = got.GetSeeks()
+					moves = got
 					return err
 				})
 				if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest && stream != "" {
@@ -99,17 +103,14 @@ WHERE is one of these, as in sub --from:
 					return err
 				}
 			}
-			out := []seekJSON{}
-			for _, m := range moves {
-				out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped, m.AtMost})
-			}
+			out := seeksOf(moves)
 			return v.Print(out, func() {
-				if dryRun {
+				if dryRun || len(out) == 0 {
 					what, _ := seekText(args[0], moves)
 					fmt.Fprint(a.Out, what)
 					return
 				}
-				fmt.Fprintf(a.Out, "consumer %s continues at %s\n", args[0], args[1])
+				fmt.Fprintf(a.Out, "consumer %s continues at %s\n%s", args[0], args[1], unansweredText(moves))
 			})
 		},
 	}
@@ -145,8 +146,49 @@ func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 	return nil
 }
 
-// seekText says what moving a consumer repeats and skips. changes is false if that is nothing.
-func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
+func seeksOf(r *adminv1.SeekConsumerResponse) []seekJSON {
+	out := []seekJSON{}
+	for _, m := range r.Seeks {
+		out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped, m.AtMost, false})
+	}
+	for _, u := range r.Unanswered {
+		for _, p := range u.Partitions {
+			out = append(out, seekJSON{Stream: u.Stream, Partition: p, Unanswered: true})
+		}
+	}
+	return out
+}
+
+// unansweredText returns a line with the partitions that follow a seek later, or "".
+func unansweredText(r *adminv1.SeekConsumerResponse) string {
+	var names []string
+	for _, u := range r.Unanswered {
+		for _, p := range u.Partitions {
+			names = append(names, fmt.Sprintf("%s/%d", u.Stream, p))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "these partitions do not answer, and follow the seek when they return: " + prose.SomeNames(names) + "\n"
+}
+
+// seekText says what moving a consumer repeats and skips. changes is false if that is surely nothing.
+func seekText(name string, r *adminv1.SeekConsumerResponse) (text string, changes bool) {
+	switch known := movesText(name, r.Seeks); {
+	case len(r.Unanswered) > 0:
+		return known + unansweredText(r) + "it is not known what consumer " + name + " repeats or skips there\n", true
+	case len(r.Seeks) == 0:
+		return "consumer " + name + " reads no stream, so it has no offsets to move\n", false
+	case known == "":
+		return "consumer " + name + " repeats and skips nothing\n", false
+	default:
+		return known, true
+	}
+}
+
+// movesText says what the partitions that answer repeat and skip, or returns "" if that is nothing.
+func movesText(name string, moves []*adminv1.Seek) string {
 	var repeated, skipped uint64
 	var parts []string
 	about := ""
@@ -161,7 +203,7 @@ func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 		}
 	}
 	if len(parts) == 0 {
-		return fmt.Sprintf("consumer %s repeats and skips nothing\n", name), false
+		return ""
 	}
 	var what []string
 	if repeated > 0 {
@@ -170,9 +212,9 @@ func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 	if skipped > 0 {
 		what = append(what, "skips "+about+prose.Plural(skipped, "record"))
 	}
-	text = fmt.Sprintf("consumer %s %s\n", name, strings.Join(what, " and "))
+	text := fmt.Sprintf("consumer %s %s\n", name, strings.Join(what, " and "))
 	if more := len(parts) - cli.MostParts; more > 0 {
 		parts = append(parts[:cli.MostParts], fmt.Sprintf("  and %s more\n", prose.Plural(more, "partition")))
 	}
-	return text + strings.Join(parts, ""), true
+	return text + strings.Join(parts, "")
 }

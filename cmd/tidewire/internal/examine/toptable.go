@@ -54,6 +54,7 @@ type topConsumerJSON struct {
 	Paused  bool     `json:"paused,omitempty" doc:"it is paused, so its members get no records"`
 	Rate    float64  `json:"records_per_s" doc:"records per second that it commits, acks, dead-letters or drops, including those that its filters skip"`
 	Left    uint64   `json:"left" doc:"lag in records"`
+	Silent  bool     `json:"unanswered,omitempty" doc:"none of its partitions answers, so its members, rate and lag are not known"`
 	Lag     float64  `json:"lag_s" doc:"seconds since the broker received the oldest of them; 0 if there is none"`
 	Trouble []string `json:"trouble" doc:"as for streams"`
 }
@@ -99,7 +100,8 @@ func topOf(s *sighting, order string) *topJSON {
 	}
 	for _, c := range s.Consumers {
 		top.Consumers = append(top.Consumers, topConsumerJSON{Name: c.Name, Kind: c.Kind, Streams: append([]string{}, c.Streams...), Members: len(c.Members), Rate: c.Speed,
-			Paused: c.PausedUntil != nil, Left: c.Lag.GetRecords(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
+			Paused: c.PausedUntil != nil, Silent: diagnose.AllSilent(c),
+			Left: c.Lag.GetRecords(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
 	}
 	for _, n := range s.Nodes {
 		a := n.Activity
@@ -150,11 +152,14 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	case topConsumers:
 		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LAG", "OLDEST", "TROUBLE"}
 		for _, r := range t.Consumers {
-			members := prose.Count(r.Members)
+			members, left := prose.Count(r.Members), prose.Count(r.Left)
+			if r.Silent {
+				members, left = "?", "?"
+			}
 			if r.Paused {
 				members += " (paused)"
 			}
-			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.SomeNames(r.Streams), members, prose.Rate(r.Rate), prose.Count(r.Left), secondsText(r.Lag, prose.Roughly))
+			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.OrDash(prose.SomeNames(r.Streams)), members, prose.Rate(r.Rate), left, secondsText(r.Lag, prose.Roughly))
 		}
 	case topNodes:
 		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "WRITES", "SYNC", "LAG", "FREE", "TROUBLE"}

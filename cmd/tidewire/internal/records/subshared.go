@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -108,8 +109,11 @@ func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters 
 // If several consumers have the name, it chooses one whose stream the filters select.
 func (v *sub) existing(ctx context.Context, cl *client.Client, filters []string) *adminv1.Consumer {
 	one, err := v.Consumer(ctx, "", cmp.Or(v.as, v.queue))
-	if err != nil || len(one.Streams) < 2 {
-		return one // the join says what else is wrong
+	switch {
+	case err != nil, diagnose.ReadsNoStream(one): // the join says what is wrong; without a stream, there are no offsets to protect
+		return nil
+	case len(one.Streams) < 2 && len(one.SameName) == 0:
+		return one
 	}
 	// After an error below, the caller compares the filters of all consumers with the name, which is safe.
 	streams, _ := cl.Streams(ctx)

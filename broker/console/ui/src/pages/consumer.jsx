@@ -70,11 +70,11 @@ export function Consumer({ params: { name = '' }, pulses }) {
               <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records', values: looks.map((l) => l.value ?? null) }]} />
             </div>
             <Section title="Partitions">
-              <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty="No partition answers." />
+              <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty={c.unknownPartitions > 0 ? 'No partition answers.' : 'The consumer reads no stream.'} />
               <Command verb="consumer show" args={[name]} />
             </Section>
             {c.queue?.deadLetter && <DeadLetters key={c.queue.deadLetter} queue={name} subject={c.queue.deadLetter} />}
-            <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>
+            {c.streams.length > 0 && <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>}
           </>
         )}
       </Loaded>

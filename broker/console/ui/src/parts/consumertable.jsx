@@ -36,7 +36,7 @@ const columns = [
   ...lagColumns,
   { ...numbers('Members', (c) => c.members.length, count), cell: (c) => `${c.members.length || 'none'}${c.pausedUntil ? ' (paused)' : ''}` },
   { title: 'Kind', class: 'minor', sort: kindOf, cell: kindOf },
-  { title: 'Subjects', class: 'minor cut', cell: (c) => <code>{c.filters.join(' ')}</code> },
+  { title: 'Subjects', class: 'minor cut', cell: (c) => <><code>{c.filters.join(' ')}</code>{c.streams.length === 0 && ' (no stream)'}</> },
 ]
 
 // ConsumerTable shows the result of listConsumers. Consumers about which the node has a problem or a warning come first.
@@ -47,7 +47,7 @@ export function ConsumerTable({ consumers, unanswered, empty }) {
   return (
     <>
       {unanswered.length > 0 && (
-        <p class="notice warning">Partitions of {unanswered.slice(0, 5).map((u) => u.stream).join(', ')}{unanswered.length > 5 && ' and more'} do not answer, so consumers may be missing.</p>
+        <p class="notice warning">Partitions of {unanswered.slice(0, 5).map((u) => u.stream).join(', ')}{unanswered.length > 5 && ' and more'} do not answer, so consumers may be missing. Lag in those partitions is not counted.</p>
       )}
       {troubles.error && <p class="notice warning">The Trouble column may be incomplete or out of date: {troubles.error.message}</p>}
       {failing > 0 && (

@@ -16,6 +16,8 @@ const columns = [
   numbers('Skipped', (s) => s.skipped, count),
 ]
 
+const some = (names) => names.slice(0, 5).join(', ') + (names.length > 5 ? ` and ${count(names.length - 5)} more` : '')
+
 // Seek moves a consumer, but only after the user has seen what that repeats and skips.
 export function Seek({ consumer, onMoved }) {
   const { server, writable } = useContext(Session)
@@ -31,9 +33,10 @@ export function Seek({ consumer, onMoved }) {
   })
   const request = requestOf(consumer.name, form)
   const seek = (r, validateOnly) => action.run(async () => {
-    const { seeks } = await call('SeekConsumer', { ...r, validateOnly })
+    const { seeks, unanswered } = await call('SeekConsumer', { ...r, validateOnly, partialPreview: true })
     if (!validateOnly) onMoved()
-    return { request: r, seeks, moved: !validateOnly }
+    const silent = unanswered.flatMap((u) => u.partitions.map((p) => `${u.stream}/${p}`))
+    return { request: r, seeks, silent, moved: !validateOnly }
   })
   // The form may have changed while the node answered.
   const result = JSON.stringify(action.result?.request) === JSON.stringify(request) && action.result
@@ -62,6 +65,7 @@ export function Seek({ consumer, onMoved }) {
             {result.moved ? 'The consumer has moved. It repeats' : 'Nothing has changed yet. The consumer would repeat'}
             {` ${counted(sum(result.seeks, (s) => s.repeated), 'record')} and ${result.moved ? 'skips' : 'skip'} ${count(sum(result.seeks, (s) => s.skipped))}.`}
             {result.seeks.some((s) => s.atMost) && ' These numbers are upper limits.'}
+            {result.silent.length > 0 && ` The numbers lack the partitions that do not answer, which follow the seek when they return: ${some(result.silent)}.`}
           </p>
         )}
       </div>
