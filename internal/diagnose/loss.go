@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"math"
+	"sort"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
@@ -30,8 +31,8 @@ const (
 // adviseKeeping adds a command that at least doubles a limit, and raises each so that the backlog takes at most half of it.
 func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1.Consumer, doubled limit) {
 	parts := map[limit]float64{doubled: 1}
-	for _, p := range c.PartitionStates {
-		if p.Stream == st.Name && p.Lag.GetRecords()+p.Delayed > 0 {
+	for _, p := range partitionsIn(c, st) {
+		if p.Lag.GetRecords()+p.Delayed > 0 {
 			s.eachLimit(st, p, func(l limit, part float64) { parts[l] = max(parts[l], part) })
 		}
 	}
@@ -91,12 +92,17 @@ func (s *Snapshot) storedFor(p *adminv1.ConsumerPartition) time.Duration {
 	return s.Now.Sub(p.Lag.Oldest.AsTime()) + p.OldestDelay.AsDuration()
 }
 
+// partitionsIn returns the partitions of a consumer in one stream. The node sorts them by the names of their streams.
+func partitionsIn(c *adminv1.Consumer, st *Stream) []*adminv1.ConsumerPartition {
+	all := c.PartitionStates
+	start := sort.Search(len(all), func(i int) bool { return all[i].Stream >= st.Name })
+	end := sort.Search(len(all), func(i int) bool { return all[i].Stream > st.Name })
+	return all[start:end]
+}
+
 // nearestOf is nearest for all partitions of a stream that a consumer reads. at is nil if it has nothing left there.
 func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part float64, at *adminv1.ConsumerPartition) {
-	for _, p := range c.PartitionStates {
-		if p.Stream != st.Name {
-			continue
-		}
+	for _, p := range partitionsIn(c, st) {
 		other, near := s.nearest(st, p)
 		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > part) {
 			l, part, at = other, near, p
@@ -156,10 +162,8 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 
 // longestDelay returns the longest delay among the records of a stream that a queue holds back.
 func longestDelay(c *adminv1.Consumer, st *Stream) (longest time.Duration) {
-	for _, p := range c.PartitionStates {
-		if p.Stream == st.Name {
-			longest = max(longest, p.LongestDelay.AsDuration())
-		}
+	for _, p := range partitionsIn(c, st) {
+		longest = max(longest, p.LongestDelay.AsDuration())
 	}
 	return longest
 }

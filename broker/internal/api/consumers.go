@@ -33,32 +33,33 @@ type SilentPartition struct {
 	Partition uint32
 }
 
-// ConsumerState is what the leader of a partition says about one consumer.
+// ConsumerState is what the leader of a partition says about one consumer. Its JSON leaves out zeros, because decoding
+// is most of the cost of a list.
 type ConsumerState struct {
 	Name              string
 	Config            wire.ConsumerConfig
-	Stream            *cluster.Stream
-	Partition         uint32
-	Members           []string
-	Owner             string        // with positions
-	Stalled           time.Duration // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
-	Floor             uint64        // all records below it are finished
-	Above             uint64        // finished records above Floor
-	InFlight, Waiting uint64        // records of a queue
-	Start, High       uint64        // of the partition
-	Left              uint64        // unfinished records that match the filters
-	AtMost            bool          // Left is an upper limit
-	MadeFor           []uint64      `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
-	Counted           bool          // false if an older node has sent this; then Left is not known
-	Bytes             uint64        // about how many are unfinished
-	Oldest            int64         // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
-	Speed             float64       // records a second that it finishes, with those that its filters leave out
-	Idle              time.Duration // it has had unfinished records for so long and finished none
-	To                uint64        // after a move: the new position
-	Moved             *Moved        `json:",omitempty"` // after a move; nil if an older node has sent this
-	Rejected          *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
-	Lost              uint64        // unfinished records that retention has deleted
-	Full              bool          // a queue takes no later records until some are finished
+	Stream            *cluster.Stream `json:",omitzero"`
+	Partition         uint32          `json:",omitzero"`
+	Members           []string        `json:",omitzero"`
+	Owner             string          `json:",omitzero"`  // with positions
+	Stalled           time.Duration   `json:",omitzero"`  // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
+	Floor             uint64          `json:",omitzero"`  // all records below it are finished
+	Above             uint64          `json:",omitzero"`  // finished records above Floor
+	InFlight, Waiting uint64          `json:",omitzero"`  // records of a queue
+	Start, High       uint64          `json:",omitzero"`  // of the partition
+	Left              uint64          `json:",omitzero"`  // unfinished records that match the filters
+	AtMost            bool            `json:",omitzero"`  // Left is an upper limit
+	MadeFor           []uint64        `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
+	Counted           bool            `json:",omitzero"`  // false if an older node has sent this; then Left is not known
+	Bytes             uint64          `json:",omitzero"`  // about how many are unfinished
+	Oldest            int64           `json:",omitzero"`  // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
+	Speed             float64         `json:",omitzero"`  // records a second that it finishes, with those that its filters leave out
+	Idle              time.Duration   `json:",omitzero"`  // it has had unfinished records for so long and finished none
+	To                uint64          `json:",omitzero"`  // after a move: the new position
+	Moved             *Moved          `json:",omitempty"` // after a move; nil if an older node has sent this
+	Rejected          *Rejected       `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
+	Lost              uint64          `json:",omitzero"`  // unfinished records that retention has deleted
+	Full              bool            `json:",omitzero"`  // a queue takes no later records until some are finished
 
 	// The fields below are those of adminv1.ConsumerPartition. Older nodes do not send them.
 	OldestRecord *UnfinishedRecord `json:",omitempty"`

@@ -30,6 +30,7 @@ type Consumers struct {
 	Strays    chan struct{} // gets an item when Partition.Strays may return something
 
 	catalogChanged chan struct{}
+	lastChanges    atomic.Pointer[tableChanges]
 	uses           lastUses
 	owners         owners                    // of consumers with positions
 	pumps          chan struct{}             // holds one item for each queue that reads at present

@@ -68,7 +68,7 @@ type State struct {
 
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
-	Leads []uint64
+	Leads []uint64 `json:",omitzero"`
 	// Through and Coordinated are only in that element too.
 	Through     string   `json:",omitempty"` // see api.ConsumerPage
 	Coordinated []Reader `json:",omitempty"`

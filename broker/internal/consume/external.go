@@ -78,7 +78,7 @@ func (a *Partition) Notes() map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	notes := make(map[string]string)
-	for _, c := range a.state.Consumers() {
+	for c := range a.state.All() {
 		if ofDoor(st, c) {
 			notes[c.Name] = c.Note
 		}

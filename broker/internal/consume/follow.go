@@ -88,7 +88,7 @@ func (a *Partition) scanLocked() {
 		f.due = nil
 		f.wake()
 	case before.table != nil && before.stream == now.stream:
-		for _, name := range now.table.ChangedSince(before.table) {
+		for _, name := range a.consumers.changedNames(before.table, now.table) {
 			a.lookLocked(name)
 		}
 	default:
@@ -102,6 +102,22 @@ func (a *Partition) scanLocked() {
 			a.lookLocked(name)
 		}
 	}
+}
+
+// tableChanges is a result of definitions.Table.ChangedSince.
+type tableChanges struct {
+	from, to *definitions.Table
+	names    []string
+}
+
+// changedNames compares two tables once for all partitions. The caller must not change the result.
+func (cs *Consumers) changedNames(from, to *definitions.Table) []string {
+	last := cs.lastChanges.Load()
+	if last == nil || last.from != from || last.to != to {
+		last = &tableChanges{from, to, to.ChangedSince(from)}
+		cs.lastChanges.Store(last)
+	}
+	return last.names
 }
 
 // lookLocked adds a name to follower.due if it needs a step.
