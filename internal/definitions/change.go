@@ -191,7 +191,7 @@ func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
 		ids := make(map[string]uint64)
 		maps.Copy(ids, base.Imported[st.ID])
 		for _, e := range c.Edits {
-			if made := t.Reading(e.Name, st); made != nil && made.ID > base.Last && ids[e.Name] == 0 {
+			if made := t.Reading(e.Name, st); made != nil && made.ID > base.Last {
 				ids[e.Name] = made.ID
 			}
 		}

@@ -28,6 +28,9 @@ type Consumer struct {
 	Merged   []uint64 `json:"merged,omitempty"`   // consumers with its name whose progress it has taken over
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
+
+	// Awaits has the streams that it reads, and that could not tell of their copies when it was imported.
+	Awaits []uint64 `json:"awaits,omitempty"`
 }
 
 // Stream is what this package needs to know of a stream.
@@ -48,6 +51,7 @@ func (c *Consumer) Owns(id uint64) bool { return id == c.ID || slices.Contains(c
 // Next returns a copy for an Edit. The caller may append to its slices.
 func (c Consumer) Next() *Consumer {
 	c.Revision, c.Moves, c.Without, c.Merged = 0, slices.Clip(c.Moves), slices.Clip(c.Without), slices.Clip(c.Merged)
+	c.Awaits = nil // no copy knows better than a client
 	return &c
 }
 
@@ -61,6 +65,18 @@ func Overlap(a, b []string) bool {
 // Subset reports whether each filter of some is literally among all.
 func Subset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(f string) bool { return !slices.Contains(all, f) })
+}
+
+// SameFilters reports whether two lists have the same filters, in any order.
+func SameFilters(a, b []string) bool { return Subset(a, b) && Subset(b, a) }
+
+// Widens reports whether the filters next may match records of a stream that the old ones do not.
+func Widens(old, next []string, st Stream) bool {
+	uncovered := func(f string) bool {
+		return !slices.ContainsFunc(old, func(g string) bool { return wire.Covers(g, f) })
+	}
+	return slices.ContainsFunc(st.Subjects, uncovered) &&
+		slices.ContainsFunc(next, func(f string) bool { return uncovered(f) && Overlap([]string{f}, st.Subjects) })
 }
 
 // MoveKind says what a Move does to the progress in a partition.

@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -49,7 +50,7 @@ type step struct {
 }
 
 // stepLocked compares a name with follower.seen. Progress belongs to its name: a consumer continues whatever it finds
-// under that name, unless that was deleted.
+// under that name, unless that was deleted or does not fit.
 func (a *Partition) stepLocked(name string) step {
 	table, c := a.follower.seen.table, a.state.Progress(name)
 	if table == nil {
@@ -86,10 +87,20 @@ func (a *Partition) stepLocked(name string) step {
 		s.need = importing
 	case c.Binding == s.binding():
 		s.need = nothing
-	case owner != nil && !s.owns: // another consumer has left the stream, and may have passed records that this one wants
-		s.fresh = c.Config.Kind != s.to.Config.Kind || !env.CoversFilters(s.filters, s.to.Config.Filters) || a.dropped(owner, s.after)
+	case a.localLocked(c):
+	case c.Definition == 0 && slices.Contains(s.to.Awaits, st.ID) && !settings.SameRecords(&c.Config, &s.to.Config):
+		s.need = importing
+	case !s.owns:
+		s.fresh = !continues(&c.Config, &s.to.Config, st) || owner != nil && a.dropped(owner, s.after)
 	}
 	return s
+}
+
+// continues reports whether a consumer can take over the progress of another one, or of a backup. With other filters, that
+// may have passed records which it wants. If filters were only added, these are records from before the change.
+func continues(from, to *wire.ConsumerConfig, st *cluster.Stream) bool {
+	return from.Kind == to.Kind &&
+		(definitions.Subset(from.Filters, to.Filters) || !definitions.Widens(from.Filters, to.Filters, st.ForConsumers()))
 }
 
 func (s *step) binding() consumers.Binding {

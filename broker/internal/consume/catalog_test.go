@@ -7,11 +7,13 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -121,5 +123,62 @@ func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 	}
 	if got := stateOf(n, st.ID, "billing"); got.Start != 50 || got.Lost != 0 {
 		t.Errorf("the mirror starts at %d, and the consumer has lost %d records", got.Start, got.Lost)
+	}
+}
+
+// restoring creates a stream that is being restored, with the consumer "w" at offset 5. The result ends the restore, and
+// returns that consumer.
+func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConfig) (end func() consume.State) {
+	st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
+	_, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, End: 9})
+	if c := (saved.Consumer{Name: "w", Config: config, Progress: saved.Progress{Floor: 5}}); err == nil {
+		_, err = Operator(n).RestoreConsumer(t.Context(), st.ID, 0, c.Encode())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() consume.State {
+		if _, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false); err != nil {
+			t.Fatal(err)
+		}
+		Eventually(t, "the catalog has the consumer", func() bool { return stateOf(n, st.ID, "w").Defined })
+		return stateOf(n, st.ID, "w")
+	}
+}
+
+func TestRestoredOffsetsMustFitTheConsumer(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	PutConsumer(t, n, CreateOn(t, n, cluster.StreamSpec{Name: "live"}).ID, "w", Positions("*.x"))
+	for name, x := range map[string]struct {
+		saved wire.ConsumerConfig
+		want  uint64
+	}{"same": {Positions("*.x"), 5}, "wider": {Positions(">"), 5}, "other": {Positions("*.y"), 0}, "queue": {queueOf("*.x"), 0}} {
+		if got := restoring(t, n, name, x.saved)(); got.Floor != x.want || got.Config.Filters[0] != "*.x" {
+			t.Errorf("%s: the consumer reads %q from %d, want %d", name, got.Config.Filters, got.Floor, x.want)
+		}
+	}
+}
+
+func TestImportDoesNotDependOnTheOrderOfStreams(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	endA, endB := restoring(t, n, "a", Positions("*.x")), restoring(t, n, "b", Positions("b.y"))
+	if a, b := endA(), endB(); a.Floor != 5 || b.Floor != 5 || a.Config.Filters[0] != "*.x" || b.Config.Filters[0] != "b.y" {
+		t.Errorf("a has %q at %d, and b %q at %d", a.Config.Filters, a.Floor, b.Config.Filters, b.Floor)
+	}
+}
+
+func TestBackupHasTheOffsetsOfARemovedFilter(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	b := restoring(t, n, "b", Positions("*.x"))().StreamID
+	PutConsumer(t, n, b, "w", Positions("a.x"))
+	page, err := Operator(n).SavePartition(t.Context(), b, 0, "")
+	if err != nil || len(page.Consumers) != 1 {
+		t.Fatal(page, err)
+	}
+	if c, err := saved.Decode(page.Consumers[0]); err != nil || c.Floor != 5 || c.Config.Filters[0] != "*.x" {
+		t.Errorf("%+v, %v", c, err)
 	}
 }

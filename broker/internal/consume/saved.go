@@ -2,24 +2,26 @@ package consume
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/saved"
 )
 
-// NamesAfter returns the sorted names of the consumers that follow a name.
+// NamesAfter returns the sorted names of the consumers that follow a name, including dormant ones.
 func (a *Partition) NamesAfter(after string) (names []string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.leads || a.inheriting {
 		return nil, a.part.NotLeader()
 	}
-	for _, c := range a.state.Consumers() {
-		if c.Name > after {
-			names = append(names, c.Name)
+	for name := range a.state.Names() {
+		if name > after {
+			names = append(names, name)
 		}
 	}
+	slices.Sort(names)
 	return names, nil
 }
 
@@ -27,7 +29,7 @@ func (a *Partition) NamesAfter(after string) (names []string, err error) {
 func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	st, c := a.part.Stream(), a.state.Consumer(name)
+	st, c := a.part.Stream(), a.state.Progress(name)
 	if c == nil {
 		return nil, nil
 	}

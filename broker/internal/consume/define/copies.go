@@ -22,15 +22,14 @@ type streamCopies struct {
 }
 
 // fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
-// share a consumer. Other streams get their own, because they may belong to other applications.
-func fromCopies(state *cluster.State, name string, all []streamCopies) (made []*definitions.Consumer) {
+// share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
+// streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
+func fromCopies(state *cluster.State, name string, all []streamCopies, unheard []*cluster.Stream) (made []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
 	for _, one := range all {
 		config := commonFilters(one.views)
-		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool {
-			return c.Config.Kind == config.Kind && sameFilters(c.Config.Filters, config.Filters)
-		})
+		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return settings.SameRecords(&c.Config, &config) })
 		if i < 0 {
 			i, made = len(made), append(made, &definitions.Consumer{Name: name, Config: config})
 		}
@@ -42,6 +41,11 @@ func fromCopies(state *cluster.State, name string, all []streamCopies) (made []*
 	}
 	for _, c := range made {
 		takeSettings(c, views[c])
+		for _, st := range unheard {
+			if c.Reads(st.ForConsumers()) {
+				c.Awaits = append(c.Awaits, st.ID)
+			}
+		}
 		if len(made) == 1 && state.Consumers.Named(name) == nil {
 			break
 		}
@@ -50,12 +54,28 @@ func fromCopies(state *cluster.State, name string, all []streamCopies) (made []*
 			if !c.Reads(st.ForConsumers()) {
 				continue
 			}
-			if owners[id] = cmp.Or(reading(state, name, st), owners[id], c); owners[id] != c {
-				c.Without, c.Differed = append(c.Without, id), "its filters reach a stream of another consumer with its name"
+			if owners[id] = cmp.Or(owners[id], reading(state, name, st), c); owners[id] != c {
+				cede(c, id)
 			}
 		}
 	}
+	for _, old := range state.Consumers.Named(name) {
+		next := old.Next()
+		for _, one := range all {
+			if old.Reads(one.stream.ForConsumers()) {
+				cede(next, one.stream.ID)
+			}
+		}
+		if next.Awaits = old.Awaits; len(next.Without) > len(old.Without) {
+			made = append(made, next)
+		}
+	}
 	return made
+}
+
+// cede leaves a stream to another consumer with the same name.
+func cede(c *definitions.Consumer, stream uint64) {
+	c.Without, c.Differed = append(c.Without, stream), "its filters reach a stream of another consumer with its name"
 }
 
 // commonFilters returns the kind and the filters of a stream's copies: those of the running members, or else all.
@@ -109,7 +129,7 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 	}
 	for _, v := range views {
 		from := v.Config
-		if sameFilters(from.Filters, to.Filters) {
+		if definitions.SameFilters(from.Filters, to.Filters) {
 			from.Filters = to.Filters
 		}
 		if changes := settings.Differences(&from, to); changes != "" || from.Kind != to.Kind {

@@ -128,7 +128,7 @@ func (x *declaration) find() error {
 		if !definitions.Overlap(c.Config.Filters, q.Config.Filters) {
 			collision = definitions.ErrCollision(c.Name, reached[shared].Name)
 		}
-		if x.old = append(x.old, c); sameFilters(c.Config.Filters, q.Config.Filters) {
+		if x.old = append(x.old, c); definitions.SameFilters(c.Config.Filters, q.Config.Filters) {
 			x.old[0], x.old[len(x.old)-1] = c, x.old[0]
 		}
 	}
@@ -145,7 +145,7 @@ func (x *declaration) merge() error {
 		switch {
 		case c.Config.Kind != q.Config.Kind:
 			return refuse.OtherKind(c.Name, c.Config.Kind)
-		case q.Join != wire.JoinDeclare && !sameFilters(c.Config.Filters, q.Config.Filters):
+		case q.Join != wire.JoinDeclare && !definitions.SameFilters(c.Config.Filters, q.Config.Filters):
 			return refuse.OtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
 			*q = *settings.KeepingAll(q)
@@ -160,7 +160,7 @@ func (x *declaration) merge() error {
 		if x.next = x.old[0].Next(); q.Config.Filters != nil {
 			x.next.Without = nil
 		}
-		if q.Config.Filters == nil || sameFilters(q.Config.Filters, has.Filters) {
+		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
 		x.next.Config, x.next.Differed = settings.Merged(q, has, x.who.Intent), ""
@@ -206,7 +206,7 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 			added = append(added, st)
 		case !x.next.Reads(is):
 			left = append(left, st)
-		case widens(x.old[i].Config.Filters, x.next.Config.Filters, st):
+		case definitions.Widens(x.old[i].Config.Filters, x.next.Config.Filters, is):
 			widened = append(widened, st)
 		}
 	}
@@ -234,13 +234,6 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 		return nil
 	}
 	return s.addMove(x.next, definitions.Begin, added, start)
-}
-
-// widens reports whether new filters may match more records of a stream than the old ones.
-func widens(old, next []string, st *cluster.Stream) bool {
-	return !env.CoversAll(st, old) && slices.ContainsFunc(next, func(f string) bool {
-		return env.Overlaps(st, f) && !env.CoversFilters(old, []string{f})
-	})
 }
 
 // checkMembers returns an error if the change would take a filter from a member, or give it one that it may not read.
@@ -295,7 +288,7 @@ func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
 			return refuse.WouldChange(name, changes)
 		case v.OfDoor:
 			return refuse.OfNATS(name, cmp.Or(changes, "its streams"))
-		case x.q.Join != wire.JoinDeclare && !sameFilters(v.Config.Filters, x.q.Config.Filters):
+		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
 			return refuse.OtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)

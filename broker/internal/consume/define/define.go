@@ -106,8 +106,6 @@ func authorize(who consume.Applicant, c *definitions.Consumer) error {
 	return scope.Authorize(who.May, c.Name, consume.ScopeOf(&c.Config), nil)
 }
 
-func sameFilters(a, b []string) bool { return definitions.Subset(a, b) && definitions.Subset(b, a) }
-
 // errChanged tells the client of the admin API to find its consumer again.
 func errChanged(name string) error {
 	return refuse.Undecided("consumer %q was removed at the same time: repeat the call", name)

@@ -123,7 +123,7 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	if err := authorize(who, c); err != nil {
 		return nil, err
 	}
-	same := sameFilters(q.Config.Filters, c.Config.Filters)
+	same := definitions.SameFilters(q.Config.Filters, c.Config.Filters)
 	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
 	switch {
 	case c.Config.Kind != q.Config.Kind:

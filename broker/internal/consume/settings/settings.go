@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -77,6 +78,11 @@ func checkLetterLoop(c *wire.ConsumerConfig) error {
 		}
 	}
 	return nil
+}
+
+// SameRecords reports whether two consumers have the same kind and filters.
+func SameRecords(a, b *wire.ConsumerConfig) bool {
+	return a.Kind == b.Kind && definitions.SameFilters(a.Filters, b.Filters)
 }
 
 // Differences names the settings that differ, with both values. It returns "" if none does.
