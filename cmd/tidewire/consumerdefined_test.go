@@ -27,7 +27,7 @@ func TestConsumerWithoutAStream(t *testing.T) {
 
 	// Another application takes the name.
 	p.do("stream create new", "pub new 1", "pub new 2", "pub new 3", "sub new --as billing --count 1", "sub new --as billing --count 1")
-	p.says("consumer ls", "old new (2 consumers)")
+	p.says("consumer ls", " new (2 consumers)")
 	var shown struct {
 		SameName []struct{ ID uint64 } `json:"same_name"`
 	}

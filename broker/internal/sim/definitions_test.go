@@ -162,6 +162,7 @@ func TestChangesReachAPartitionThatWasDown(t *testing.T) {
 
 	b.whileDown(func() {
 		b.is(b.admin.DeleteConsumer(b.soon(), "billing"), nil)
+		b.is(b.admin.DeleteConsumer(b.soon(), "billing"), admin.ErrUnknownConsumer)
 		b.is(c.Each(b.soon(), func(client.Record) error { return nil }), client.ErrFenced)
 		b.drains("*.x", "a.x2", client.FromLastN(1))
 	})
@@ -275,6 +276,9 @@ func TestConsumerOutlivesItsStream(t *testing.T) {
 	b.is(b.c.DeleteStream(b.soon(), "a", false), nil)
 	b.drains("b.x", "")
 	b.is(b.admin.PauseConsumer(b.soon(), "billing"), nil) // that of b
+	if got := must(b.admin.ConsumerInfo(b.soon(), "billing")); !slices.Equal(got.Filters, []string{"b.x"}) || !got.Paused {
+		t.Errorf("%+v", got)
+	}
 	b.hasFilters("a.x", "b.x")
 	b.create(&adminv1.Stream{Name: "a"})
 	b.c = b.connect()

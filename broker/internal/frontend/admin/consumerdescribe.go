@@ -17,7 +17,8 @@ import (
 
 // describe makes one message of the consumers, with or without their partitions.
 func (n *named) describe(partitions bool) *adminv1.Consumer {
-	states, first := n.states, n.config()
+	reading := n.reading()
+	states, first := n.states, reading.config()
 	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
 	if first.Kind == wire.KindQueue {
 		c.Kind = "queue"
@@ -34,7 +35,7 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			c.Streams = append(c.Streams, p.Stream.Name)
 		}
 	}
-	for _, d := range n.defined {
+	for _, d := range reading.defined {
 		if c.Filters = withFilters(c.Filters, d.Config.Filters); d.PausedUntil > time.Now().UnixMilli() {
 			c.PausedUntil = timestamppb.New(time.UnixMilli(d.PausedUntil))
 		}

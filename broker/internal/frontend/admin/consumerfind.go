@@ -80,11 +80,7 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *
 	if err != nil {
 		return nil, nil, err
 	}
-	each := slices.DeleteFunc(n.each(), func(one *named) bool { return stream != "" && one.in(s.node.State().Stream(stream)).empty() })
-	hasNoStream := func(one *named) bool { return len(one.states)+len(one.missing()) == 0 }
-	if reading := slices.DeleteFunc(slices.Clone(each), hasNoStream); len(reading) > 0 { // no stream could choose the others
-		each = reading
-	}
+	each := slices.DeleteFunc(n.reading().each(), func(one *named) bool { return stream != "" && one.in(s.node.State().Stream(stream)).empty() })
 	switch streams := prose.SomeNames(n.describe(false).Streams); {
 	case len(each) == 0:
 		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
@@ -98,9 +94,19 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *
 // have the consumer. If stream is not empty, only its partitions count.
 func (s *Server) notFound(ctx context.Context, name, stream string, silent []api.SilentPartition) error {
 	sees := s.sees(ctx)
-	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return stream != "" && p.Stream.Name != stream && sees(p.Stream) })
+	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool {
+		elsewhere := stream != "" && p.Stream.Name != stream && sees(p.Stream)
+		return elsewhere || !mayHaveLocally(s.node.State(), p.Stream, name)
+	})
 	return cmp.Or[error](errSilent("consumer "+name+" may be in partitions that do not answer", silent, sees),
 		&failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", "there is no consumer " + name})
+}
+
+// mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
+func mayHaveLocally(catalog *cluster.State, st *cluster.Stream, name string) bool {
+	hasCopies := catalog.Consumers == nil || catalog.Consumers.Unsurveyed[st.ID] || st.Restoring
+	ofNATSOrRedrive := len(st.Partitions) == 1 && strings.Contains(name, ".") || strings.HasSuffix(name, api.RedriveSuffix)
+	return hasCopies || ofNATSOrRedrive || catalog.KafkaGroups[name] != nil
 }
 
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {

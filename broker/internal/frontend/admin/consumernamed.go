@@ -54,6 +54,20 @@ func (n *named) only(c *definitions.Consumer) *named {
 
 func (n *named) local() *named { return n.only(nil) }
 
+// reading leaves out the consumers without a stream, unless there is no other. So what remains of a deleted stream does
+// not disturb the clients of its namesake.
+func (n *named) reading() *named {
+	some := *n
+	some.defined = slices.DeleteFunc(slices.Clone(n.defined), func(c *definitions.Consumer) bool {
+		hasState := slices.ContainsFunc(n.states, func(s api.ConsumerState) bool { return c.Reads(s.Stream.ForConsumers()) })
+		return !hasState && len(n.only(c).missing()) == 0
+	})
+	if some.empty() {
+		return n
+	}
+	return &some
+}
+
 // in returns the part that concerns a stream, which is empty for nil.
 func (n *named) in(st *cluster.Stream) *named {
 	if st == nil {

@@ -310,7 +310,7 @@ func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed ma
 		switch {
 		case !lacking[c]:
 		case hasNoStream(c):
-			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune: %s", t, prose.SomeNames(c.Filters), noStream))
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune: %s", t, prose.SomeNames(c.Filters), noStream(c)))
 		case foreignConsumer(c, exported) != "":
 		case stays[c.Name] && allRemoved(c.Streams, removed):
 			if p.removes(t) {

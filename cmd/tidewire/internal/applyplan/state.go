@@ -107,13 +107,15 @@ func InCatalog(c *adminv1.Consumer) bool { return c.Id != 0 }
 
 func hasNoStream(c *adminv1.Consumer) bool { return len(c.Streams) == 0 && c.UnknownPartitions == 0 }
 
-const noStream = "it has no stream, so a file cannot create it; `tidewire consumer rm` removes it"
+func noStream(c *adminv1.Consumer) string {
+	return fmt.Sprintf("it has no stream, so a file cannot create it; `tidewire consumer rm %s --id %d` removes it", c.Name, c.Id)
+}
 
 // foreignConsumer is foreignStream for a consumer.
 func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 	switch dead := c.Queue.GetDeadLetter(); {
 	case hasNoStream(c):
-		return noStream
+		return noStream(c)
 	case strings.HasSuffix(c.Name, ".redrive"):
 		return "it remembers the redrives of a queue"
 	case slices.ContainsFunc(c.Streams, func(stream string) bool { return strings.HasPrefix(c.Name, stream+".") }):
