@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/deliver"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -39,7 +40,7 @@ type leftCounter struct {
 	filters []string
 	budget  *int64 // how many more bytes it may read
 	bytes   uint64 // size of the records that were counted
-	frameBuilder
+	deliver.Builder
 }
 
 // countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit. The search
@@ -240,7 +241,7 @@ func (c *leftCounter) inRun(run replica.Run, r consumers.Range) (n uint64, err e
 			n += to - from
 			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
 		default:
-			raw, err := c.open(&b)
+			raw, err := c.Open(&b)
 			if err != nil {
 				return n, err
 			}

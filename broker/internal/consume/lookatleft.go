@@ -92,7 +92,7 @@ func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(s
 			return false
 		}
 		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || env.Matches(c.filters, b.Subject)) {
-			raw, err := c.open(&b)
+			raw, err := c.Open(&b)
 			if err != nil {
 				return false
 			}

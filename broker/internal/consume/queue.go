@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/deliver"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -79,7 +80,7 @@ type pump struct {
 	bytes   int  // of their keys and values
 	delays  bool // some of them have a delay
 	taken   []consumers.Delivery
-	frameBuilder
+	deliver.Builder
 
 	claimant *Member // the read is for its claims; nil: it is for deliveries
 }
@@ -219,7 +220,7 @@ func (p *pump) look(chunk replica.Chunk, from uint64) error {
 }
 
 func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
-	raw, err := p.open(b)
+	raw, err := p.Open(b)
 	if err != nil {
 		return err
 	}
@@ -254,7 +255,8 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			return
 		}
 		// Without the lock: loops wait for it.
-		frame, err := p.build((*replica.Frames.Get().(*[]byte))[:0], m, &header, p.taken, chunk)
+		to := deliver.Target{Corr: m.Corr, FrameLimit: m.FrameLimit}
+		frame, err := p.Build((*replica.Frames.Get().(*[]byte))[:0], to, &header, p.taken, chunk)
 		send := false
 		a.mu.Lock()
 		switch {

@@ -1,4 +1,5 @@
-package consume
+// Package deliver makes the DELIVER frames of a queue.
+package deliver
 
 import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -6,11 +7,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// frameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
-type frameBuilder struct{ raw, part []byte }
+// Target is the conversation that gets the frames.
+type Target struct {
+	Corr       uint32
+	FrameLimit int
+}
 
-// open returns the records of a batch.
-func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
+// Builder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
+type Builder struct{ raw, part []byte }
+
+// Open returns the records of a batch.
+func (f *Builder) Open(b *wire.Batch) ([]byte, error) {
 	raw, err := b.Raw(f.raw)
 	if err == nil && b.Compressed() {
 		f.raw = raw[:0]
@@ -18,9 +25,9 @@ func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	return raw, err
 }
 
-// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
+// Build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
 // batch of which the member gets all records travels as it is stored.
-func (f *frameBuilder) build(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
+func (f *Builder) Build(out []byte, m Target, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
@@ -32,7 +39,7 @@ func (f *frameBuilder) build(out []byte, m *Member, h *wire.RecordsHeader, taken
 	return out, err
 }
 
-func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
+func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
 	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
 	const runHead = 4 * 10 // the largest size of a run without its batches
@@ -101,8 +108,8 @@ func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, take
 }
 
 // cut makes a batch of the wanted records of b, in f.part.
-func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
-	raw, err := f.open(b)
+func (f *Builder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
+	raw, err := f.Open(b)
 	if err != nil {
 		return err
 	}
