@@ -138,7 +138,9 @@ func (t *team) compare() *adminv1.Consumer {
 	c := reply.Consumer
 	got := definition{slices.Sorted(slices.Values(c.GetFilters())), modelSettings{queue: c.GetQueue() != nil,
 		paused: c.GetPausedUntil() != nil, expire: c.GetExpire().AsDuration(), ackWait: c.GetQueue().GetAckWait().AsDuration()}}
-	is := func(c *change) bool { return slices.Equal(got.filters, c.filters) && got.modelSettings == c.modelSettings }
+	is := func(c *change) bool {
+		return slices.Equal(got.filters, c.filters) && got.modelSettings == c.modelSettings
+	}
 	behind := c.GetUnknownPartitions() > 0 && slices.ContainsFunc(t.history[t.lastHeard():], is) // as a partitioned node is
 	if !is(t.now()) && !behind || c.GetSettingsDiffer() {
 		t.fail("definition", "%s is %+v, want %+v: %v", t.name, got, want, c)
