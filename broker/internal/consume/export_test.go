@@ -24,13 +24,10 @@ type ConsumersRequest = consumersRequest
 
 const CountBytes = countBytes
 
-func (c *counts) Known() *map[uint64]counted      { return &c.known }
-func (e earlierHolders) Names() map[uint64]string { return e.names }
-func (g *group) Members() []*Member               { return g.members }
-func (g *group) Pumping() bool                    { return g.pumping }
-func (g *group) Unreadable(err error) bool        { return g.unreadable(err, nil) }
-
-var HoldersOf = holdersOf
+func (c *counts) Known() *map[uint64]counted { return &c.known }
+func (g *group) Members() []*Member          { return g.members }
+func (g *group) Pumping() bool               { return g.pumping }
+func (g *group) Unreadable(err error) bool   { return g.unreadable(err, nil) }
 
 func (m *Member) Parked() bool { return m.parked }
 

@@ -76,12 +76,6 @@ func (g *group) balanceLocked() {
 		g.grantLocked(best)
 	case (g.owner != best || g.paused) && !g.recalled && !g.granting:
 		g.recalled = true
-		// A new leader must not reserve the partition for a member that has to return it. But a paused group gets no next
-		// holder, and without one it may pass for a Kafka group, which expires.
-		if a := g.partition; a.notesHolders() && !g.paused {
-			a.commands.Grant(g.consumer.ID, "")
-			a.flushLocked()
-		}
 		g.owner.Client.Recall()
 	}
 }

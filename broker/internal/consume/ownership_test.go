@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -62,26 +61,6 @@ func TestNewLeaderWaitsForHolder(t *testing.T) {
 	}
 	p.Send(both)
 	p.Owns(corr, wire.OwnershipGranted, 0)
-}
-
-// A member that has to return the partition is not its holder for the next leader.
-func TestRecallEndsHolding(t *testing.T) {
-	t.Parallel()
-	n := StartNode(t, t.TempDir())
-	p := ConnectConsumer(t, n)
-	st := p.StreamOf("prices")
-	names := []string{"a", "b"}
-	best := consumers.Owners(names, []wire.PartitionRef{{Stream: st.ID}})[0]
-	corr := p.Consume(st, 0, "copy", names[1-best], Positions("prices"))
-	p.Owns(corr, wire.OwnershipGranted, 0)
-	p.Consume(st, 0, "copy", names[best], Positions("prices"))
-	p.Owns(corr, wire.OwnershipRecalled, 0)
-	a := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
-	Eventually(t, "the partition has no holder", func() bool {
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		return len(consume.HoldersOf(a.State()).Names()) == 0
-	})
 }
 
 // Workers with different filters cannot share a queue: each could get what only the other may read. A later worker with a narrower filter gets

@@ -64,20 +64,12 @@ func (g *group) waiterLocked() waiter {
 // cancelRecallLocked has the owner join again and continue where it is, as after a leader change. Its application may
 // wait for more records before it commits, and would then never return the partition.
 func (g *group) cancelRecallLocked() {
-	m, grant := g.owner, g.grants
-	if a := g.partition; a.notesHolders() {
-		a.commands.Grant(g.consumer.ID, m.Name)
-	}
-	g.afterLocked(func() {
-		if g.grants != grant || g.owner != m {
-			return
-		}
-		g.reserveLocked(m.Name, rejoinWithin)
-		g.owner, m.gone = nil, true
-		g.leaveLocked(m, false)
-		m.Client.Evict(&wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-			Message: "the member need not return the partition: consume again"})
-	})
+	m := g.owner
+	g.reserveLocked(m.Name, rejoinWithin)
+	g.owner, m.gone = nil, true
+	g.leaveLocked(m, false)
+	m.Client.Evict(&wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+		Message: "the member need not return the partition: consume again"})
 }
 
 // reserveLocked keeps the partition for the member with this name, for some time.

@@ -57,6 +57,19 @@ func TestResumeContinuesOpenBatch(t *testing.T) {
 	s.reads(c, "b c")
 }
 
+func TestRebalanceOutlastsALeaderChange(t *testing.T) {
+	s := openShop(t)
+	c := s.inBatch(time.Minute)
+	other := s.join()
+	time.Sleep(time.Second)
+	s.transfer(0)
+	s.transfer(1)
+	time.Sleep(6 * time.Second)
+	s.readsNothing(other)
+	s.is(c.CommitAll(s.ctx), nil)
+	s.owns(other, 1)
+}
+
 func TestRebalanceTimeout(t *testing.T) {
 	for timeout, want := range map[time.Duration]error{0: nil, 8 * time.Second: nil, time.Second: client.ErrNotHeld} {
 		t.Run(timeout.String(), func(t *testing.T) {
