@@ -102,6 +102,11 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		t.Last++
 		c := *put
 		c.ID, c.Revision, c.Name, c.Moves = cmp.Or(c.ID, t.Last), t.Last, e.Name, slices.Clone(c.Moves)
+		if old := t.Owner(e.Name, c.ID); old != nil && Subset(old.Config.Filters, c.Config.Filters) {
+			c.Added = without(c.Config.Filters, without(old.Config.Filters, old.Added))
+		} else {
+			c.Added = nil
+		}
 		for i := range c.Moves {
 			c.Moves[i].Revision = cmp.Or(c.Moves[i].Revision, t.Last)
 		}

@@ -24,6 +24,7 @@ type Consumer struct {
 	// progress and without a move begins at its first record.
 	Moves []Move `json:"moves,omitempty"`
 
+	Added    []string `json:"added,omitempty"`    // those of its filters that it has got in addition to others
 	Without  []uint64 `json:"without,omitempty"`  // streams that it does not read, although its filters reach them
 	Merged   []uint64 `json:"merged,omitempty"`   // consumers with its name whose progress it has taken over
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
@@ -47,6 +48,20 @@ func (c *Consumer) Reads(st Stream) bool {
 
 // Owns reports whether progress that was stored for an ID belongs to the consumer.
 func (c *Consumer) Owns(id uint64) bool { return id == c.ID || slices.Contains(c.Merged, id) }
+
+// Continues reports whether the consumer can take over the progress of another one, or of a backup. With other filters, that
+// may have passed records which it wants. An added filter does not count, because it may miss earlier records anyway.
+func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
+	wanted := c.Config.Filters
+	if Subset(from.Filters, wanted) {
+		wanted = without(wanted, c.Added)
+	}
+	return from.Kind == c.Config.Kind && !Widens(from.Filters, wanted, st)
+}
+
+func without(all, some []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(f string) bool { return slices.Contains(some, f) })
+}
 
 // Next returns a copy for an Edit. The caller may append to its slices.
 func (c Consumer) Next() *Consumer {

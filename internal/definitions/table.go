@@ -139,7 +139,7 @@ func sizeOf(named []*Consumer) (bytes int) {
 	for _, c := range named {
 		bytes += fixed + len(c.Name) + quotedSize(c.Config.DeadLetter) + quotedSize(c.Differed)
 		bytes += number * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits))
-		for _, f := range c.Config.Filters {
+		for _, f := range slices.Concat(c.Config.Filters, c.Added) {
 			bytes += quotedSize(f)
 		}
 		for _, m := range c.Moves {

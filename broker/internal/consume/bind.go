@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -91,16 +90,9 @@ func (a *Partition) stepLocked(name string) step {
 	case c.Definition == 0 && slices.Contains(s.to.Awaits, st.ID) && !settings.SameRecords(&c.Config, &s.to.Config):
 		s.need = importing
 	case !s.owns:
-		s.fresh = !continues(&c.Config, &s.to.Config, st) || owner != nil && a.dropped(owner, s.after)
+		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)
 	}
 	return s
-}
-
-// continues reports whether a consumer can take over the progress of another one, or of a backup. With other filters, that
-// may have passed records which it wants. If filters were only added, these are records from before the change.
-func continues(from, to *wire.ConsumerConfig, st *cluster.Stream) bool {
-	return from.Kind == to.Kind &&
-		(definitions.Subset(from.Filters, to.Filters) || !definitions.Widens(from.Filters, to.Filters, st.ForConsumers()))
 }
 
 func (s *step) binding() consumers.Binding {
@@ -119,7 +111,8 @@ func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 // the notes of a redrive. A native member brings the last two into it.
 func (a *Partition) localLocked(c *consumers.Consumer) bool {
 	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
-	return c.Definition == 0 && (redrive || a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c))
+	foreign := a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c)
+	return c.Definition == 0 && (redrive || foreign)
 }
 
 // InCatalog reports whether only the catalog may change the consumer that the partition has under a name.

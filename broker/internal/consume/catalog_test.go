@@ -160,6 +160,20 @@ func TestRestoredOffsetsMustFitTheConsumer(t *testing.T) {
 	}
 }
 
+func TestRestoredOffsetsLackOnlyAnAddedFilter(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	live := CreateOn(t, n, cluster.StreamSpec{Name: "live"}).ID
+	reading := func(filters ...string) wire.ConsumerConfig {
+		return wire.ConsumerConfig{Kind: wire.KindPositions, Filters: filters}
+	}
+	PutConsumer(t, n, live, "w", reading("*.x", "*.y"))
+	PutConsumer(t, n, live, "w", reading("*.x", "*.y", "*.z"))
+	if own, other := restoring(t, n, "a", reading("*.x", "*.y"))(), restoring(t, n, "b", reading("*.x"))(); own.Floor != 5 || other.Floor != 0 {
+		t.Errorf("its own backup continues at %d, and that of an earlier consumer at %d", own.Floor, other.Floor)
+	}
+}
+
 func TestImportDoesNotDependOnTheOrderOfStreams(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())

@@ -70,12 +70,34 @@ func fromCopies(state *cluster.State, name string, all []streamCopies, unheard [
 			made = append(made, next)
 		}
 	}
+	for _, c := range made {
+		dropCeded(state, c)
+	}
 	return made
+}
+
+// dropCeded removes the filters that reach only ceded streams. No member could join with them, and no file declare them.
+func dropCeded(state *cluster.State, c *definitions.Consumer) {
+	if len(c.Without) == 0 {
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(c.Config.Filters), func(f string) bool {
+		own, ceded := false, false
+		for id, st := range state.Streams {
+			if left := slices.Contains(c.Without, id); env.Overlaps(st, f) {
+				own, ceded = own || !left, ceded || left
+			}
+		}
+		return ceded && !own
+	})
+	if len(kept) > 0 {
+		c.Config.Filters = kept
+	}
 }
 
 // cede leaves a stream to another consumer with the same name.
 func cede(c *definitions.Consumer, stream uint64) {
-	c.Without, c.Differed = append(c.Without, stream), "its filters reach a stream of another consumer with its name"
+	c.Without, c.Differed = append(c.Without, stream), "its filters reached a stream of another consumer with its name"
 }
 
 // commonFilters returns the kind and the filters of a stream's copies: those of the running members, or else all.

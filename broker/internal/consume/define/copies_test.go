@@ -37,6 +37,8 @@ func TestFromCopies(t *testing.T) {
 		"two teams": {views{queue("a.x", 1, "", 0)}, views{queue("b.x", 2, "", 0)}, `[a.x] 1 "" 0s;[b.x] 2 "" 0s;`},
 		"collision": {views{queue("*.x", 1, "", 0)}, views{queue("b.y", 2, "", 0)},
 			`[*.x] 1 "" 0s without [2] differed;[b.y] 2 "" 0s;`},
+		"stale filter": {views{queue("a.x", 0, "", 0), queue("b.x", 0, "", 0)}, views{queue("b.y", 0, "", 0)},
+			`[a.x] 0 "" 0s without [2] differed;[b.y] 0 "" 0s;`},
 		"earliest start": {views{since(9, queue("a.x", 0, "", 0)), since(7, queue("a.x", 0, "", 0))}, nil,
 			`[a.x] 0 "" 0s begin 7;`},
 	} {
