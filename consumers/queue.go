@@ -50,6 +50,7 @@ type Queue struct {
 	turn     int // of workers, is asked first
 	held     int // records that workers have
 
+	removed   removedJobs
 	lastError lastError
 }
 
@@ -139,6 +140,7 @@ const ReasonMemberLost = "the connection of the member was lost"
 // A worker that leaves on purpose has returned the records.
 func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	q.workers = slices.DeleteFunc(q.workers, func(other *Worker) bool { return other == w })
+	q.endRemoved(0, len(q.removed.jobs), func(r *record) bool { return r.worker == w })
 	for i := 0; w.held > 0 && i < len(q.live); i++ {
 		if r := &q.live[i]; r.worker == w && lost {
 			q.unanswered(i, now, ReasonMemberLost)
@@ -159,7 +161,7 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 		return 0, false
 	}
 	for ; q.look < len(q.live); q.look++ {
-		if q.live[q.look].free(now) {
+		if q.ready(&q.live[q.look], now) {
 			return q.live[q.look].offset, true
 		}
 	}
@@ -170,6 +172,9 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 func (r *record) free(now int64) bool {
 	return r.worker == nil && !r.dead && r.due <= now
 }
+
+// ready reports whether a record can be given out.
+func (q *Queue) ready(r *record, now int64) bool { return r.free(now) && q.removed.keys[r.key] == 0 }
 
 func (q *Queue) room(now int64) (n int) {
 	all := q.allRest(now)
@@ -216,7 +221,7 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if key != 0 {
 		q.keys[key] = nil
 	}
-	if r := q.admit(record{offset: offset, from: from, key: key}); r.free(now) {
+	if r := q.admit(record{offset: offset, from: from, key: key}); q.ready(r, now) {
 		q.wanted--
 	}
 	return q.wanted > 0
@@ -336,7 +341,7 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	until, before := now+q.ackWait(), len(into)
 	for ; n > 0 && i < end; i++ {
 		rec := &q.live[i]
-		if !rec.free(now) {
+		if !q.ready(rec, now) {
 			continue
 		}
 		rec.worker, rec.due, rec.begun = w, until, false
@@ -389,7 +394,11 @@ func (q *Queue) find(offset uint64) (int, bool) {
 	if len(q.live) == 0 || offset <= q.live[0].offset { // most outcomes concern the oldest records
 		return 0, len(q.live) > 0 && q.live[0].offset == offset
 	}
-	return slices.BinarySearchFunc(q.live, offset, func(r record, at uint64) int { return cmp.Compare(r.offset, at) })
+	return search(q.live, offset)
+}
+
+func search(records []record, offset uint64) (int, bool) {
+	return slices.BinarySearchFunc(records, offset, func(r record, at uint64) int { return cmp.Compare(r.offset, at) })
 }
 
 // Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with another worker
@@ -446,7 +455,7 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 	if got > 0 && (c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject) {
 		q.noteFailures(out)
 	}
-	return got > 0 && !foreign
+	return got+q.settleRemoved(w, r, c, now) > 0 && !foreign
 }
 
 // backoff is the delay after so many deliveries have failed.

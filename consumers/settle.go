@@ -215,6 +215,7 @@ func (q *Queue) Expire(now int64, out *Commands) {
 			q.wakeAt(w.rest)
 		}
 	}
+	q.expireRemoved(now)
 	for i := range q.live {
 		r := &q.live[i]
 		if r.worker != nil && r.due <= now {

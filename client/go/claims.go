@@ -44,9 +44,9 @@ func (p *queuePart) carryLocked(s *memberSession, a answer) {
 // claimLocked returns the claims for a CONSUME.
 func (p *queuePart) claimLocked() wire.Claims {
 	var all []wire.Claim
-	add := func(r span, deliveries uint32, wait time.Duration) {
+	add := func(r span, deliveries uint32, wait time.Duration, key uint64) {
 		all = append(all, wire.Claim{OffsetRange: wire.OffsetRange{Offset: r.start, Count: r.end - r.start},
-			Deliveries: deliveries, Wait: wholeMs(wait)})
+			Deliveries: deliveries, Wait: wholeMs(wait), Key: key})
 	}
 	var acked spans
 	for i := range p.pending {
@@ -57,16 +57,16 @@ func (p *queuePart) claimLocked() wire.Claims {
 	}
 	p.dropSupersededLocked(acked)
 	for _, r := range acked {
-		add(r, 0, 0)
+		add(r, 0, 0, 0)
 	}
 	for _, a := range p.pending {
 		if a.failure != nil {
-			add(a.span, a.failure.deliveries, max(p.q.ackWait, leastClaim))
+			add(a.span, a.failure.deliveries, max(p.q.ackWait, leastClaim), 0)
 		}
 	}
 	for _, j := range p.jobs.all {
 		j.extended = false
-		add(span{j.offset, j.offset + 1}, j.deliveries, max(j.left(), leastClaim))
+		add(span{j.offset, j.offset + 1}, j.deliveries, max(j.left(), leastClaim), j.key)
 	}
 	slices.SortFunc(all, func(a, b wire.Claim) int { return cmp.Compare(a.Offset, b.Offset) })
 	all = slices.CompactFunc(all, func(a, b wire.Claim) bool { return a.Offset == b.Offset })

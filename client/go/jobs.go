@@ -1,11 +1,16 @@
 package client
 
-import "time"
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
 
 // job is a record that the application has got and has not answered.
 type job struct {
 	answered   *bool // of its Delivery; nil: the slot is free
 	offset     uint64
+	key        uint64        // see wire.KeyHash
 	since      time.Time     // when it arrived, or was last extended
 	wait       time.Duration // for how long after that the worker holds it
 	deliveries uint32
@@ -31,7 +36,8 @@ func (t *jobTable) add(d *Delivery, since time.Time, wait time.Duration) {
 	}
 	last := len(t.free) - 1
 	d.slot, t.free = t.free[last], t.free[:last]
-	t.slots[d.slot] = job{answered: d.answered, offset: d.Offset, since: since, wait: wait, deliveries: uint32(d.Deliveries)}
+	t.slots[d.slot] = job{answered: d.answered, offset: d.Offset, key: wire.KeyHash(d.Key), since: since, wait: wait,
+		deliveries: uint32(d.Deliveries)}
 }
 
 // makeRoom leaves more than half of the slots free.

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"hash/fnv"
 	"time"
 )
 
@@ -14,7 +15,9 @@ const MaxClaims = 1 << 15
 //
 // If Ticket is not 0, these fields follow:
 //
-//	Time uvarint | jobs: uvarint count, (Offset uvarint | Count uvarint | Deliveries uvarint | Wait ms)…
+//	Time uvarint | jobs: uvarint count, (Offset uvarint | Count uvarint | Deliveries uvarint | Wait ms | Key u64)…
+//
+// Only a claim for one running job has the field Key.
 type Claims struct {
 	Ticket uint64  // of the last Claimed; 0: none
 	Time   uint64  // the records were stored by this time, Unix ms. After a restore, later ones can have their offsets
@@ -32,6 +35,20 @@ type Claim struct {
 	OffsetRange
 	Deliveries uint32        // as in their DELIVER; 0: the worker has acked them
 	Wait       time.Duration // what is left of their ack wait; whole ms
+	Key        uint64        // see KeyHash. The log may have lost the record of a running job, and with it the key
+}
+
+// Running reports whether the claim is for one job that the worker holds.
+func (c *Claim) Running() bool { return c.Count == 1 && c.Deliveries != 0 }
+
+// KeyHash returns the number by which a queue knows a key: its 64-bit FNV-1a hash, at least 1. It is 0 without a key.
+func KeyHash(key []byte) uint64 {
+	if len(key) == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write(key)
+	return max(h.Sum64(), 1)
 }
 
 func (r OffsetRange) append(dst []byte) []byte {
@@ -64,6 +81,9 @@ func (c *Claims) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, c.Time), uint64(len(c.Jobs)))
 	for _, job := range c.Jobs {
 		dst = appendMs(binary.AppendUvarint(job.append(dst), uint64(job.Deliveries)), job.Wait)
+		if job.Running() {
+			dst = binary.LittleEndian.AppendUint64(dst, job.Key)
+		}
 	}
 	return dst
 }
@@ -76,7 +96,10 @@ func (d *decoder) claims() (c Claims) {
 	n, from := d.claimCount(4), uint64(0)
 	c.Jobs = sized[Claim](n)
 	for range n {
-		job := Claim{d.offsetRange(from), d.uvarint32("deliveries"), d.ms("wait")}
+		job := Claim{OffsetRange: d.offsetRange(from), Deliveries: d.uvarint32("deliveries"), Wait: d.ms("wait")}
+		if job.Running() {
+			job.Key = d.u64("key")
+		}
 		c.Jobs, from = append(c.Jobs, job), job.End()
 	}
 	return c

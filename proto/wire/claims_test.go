@@ -18,11 +18,12 @@ func TestClaimLimits(t *testing.T) {
 		return q.DecodeVersion(f.Body, f.Version)
 	}
 	ack := func(offset, count uint64) Claim { return Claim{OffsetRange: OffsetRange{offset, count}} }
-	var large []Claim
+	var large, running []Claim
 	for i := range uint64(MaxClaims + 1) {
-		large = append(large, Claim{OffsetRange{1<<63 + i<<40, 1 << 40}, math.MaxUint32, 1000 * time.Hour})
+		large = append(large, Claim{OffsetRange{1<<63 + i<<40, 1 << 40}, math.MaxUint32, 1000 * time.Hour, 0})
+		running = append(running, Claim{OffsetRange{1<<63 + i, 1}, math.MaxUint32, 1000 * time.Hour, 1})
 	}
-	if err := consume(JoinAgain, large[1:]...); err != nil {
+	if err := errors.Join(consume(JoinAgain, large[1:]...), consume(JoinAgain, running[1:]...)); err != nil {
 		t.Error(err)
 	}
 	for name, err := range map[string]error{

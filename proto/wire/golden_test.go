@@ -203,7 +203,8 @@ var vectors = []vector{
 	{"consume_again", OpConsume, 6, &consumeJoinBody{consumeBody{Consume{
 		Stream: 5, Consumer: "workers", Member: "a", Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5},
 		MaxInFlight: 1, Join: JoinAgain, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9,
-		Claims: Claims{Ticket: 99, Time: 1767225600000, Jobs: []Claim{{OffsetRange{41, 2}, 0, 0}, {OffsetRange{44, 1}, 1, time.Second}}},
+		Claims: Claims{Ticket: 99, Time: 1767225600000, Jobs: []Claim{
+			{OffsetRange{41, 2}, 0, 0, 0}, {OffsetRange{44, 1}, 1, time.Second, KeyHash([]byte("a"))}}},
 	}}}},
 	{"stored", OpStored, 6, &storedBody{Stored{Config: ConsumerConfig{Kind: KindQueue, Filters: []string{"jobs"}, MaxDeliveries: 5}, Committed: 41, Time: 1767225600000, ID: 7, Revision: 9}}},
 	{"claimed", OpClaimed, 6, &claimedBody{Claimed{Ticket: 99, Generation: 2, Refused: []OffsetRange{{44, 1}}}}},

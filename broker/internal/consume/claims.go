@@ -1,15 +1,19 @@
 package consume
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // claims is what a worker has brought from an earlier leader. The pump compares it with the log, so a claim reaches
 // only records that the queue wants, and the queue learns their keys.
 type claims struct {
-	wire.Claims        // Jobs has those that are still open
+	wire.Claims // Jobs has those that are still open
+	all         []wire.Claim
 	checked     uint64 // all claims below this offset are decided
 	refused     []wire.OffsetRange
 	decided     bool // the answer waits until the acks are stored
@@ -38,12 +42,30 @@ func (c *claims) refuseRest() {
 	}
 }
 
+// accepted returns the claims of which nothing is refused.
+func (c *claims) accepted() []wire.Claim {
+	refused := c.refused
+	return slices.DeleteFunc(slices.Clone(c.all), func(job wire.Claim) bool {
+		for len(refused) > 0 && refused[0].End() <= job.Offset {
+			refused = refused[1:]
+		}
+		return len(refused) > 0 && refused[0].Offset < job.End()
+	})
+}
+
 // nextClaimLocked returns a worker with open claims, and where to read for them. It returns nil if there is none.
 func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 	part := g.partition.part
 	for _, m := range g.roster.claiming {
 		c := &m.claims
-		if c.pass(max(g.consumer.Floor, part.Start())); len(c.Jobs) > 0 {
+		c.pass(g.consumer.Floor)
+		if start := part.Start(); len(c.Jobs) > 0 && min(c.next(), g.queue.Unoffered()) < start {
+			if len(g.roster.absent) > 0 { // they may hold some of the deleted records too
+				continue
+			}
+			g.claimDeletedLocked(start)
+		}
+		if len(c.Jobs) > 0 {
 			from = min(c.next(), g.queue.Unoffered())
 			noRoom := from < c.next() && g.queue.Full()
 			if c.next() < part.High() && !noRoom {
@@ -53,10 +75,55 @@ func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 		}
 		if !c.decided {
 			c.decided = true
+			g.queue.ClaimRemoved(&m.worker, c.accepted(), nowMs())
 			g.afterLocked(func() { g.answerClaimsLocked(m) })
 		}
 	}
 	return nil, 0
+}
+
+// claimDeletedLocked decides the claims of all workers below the start of the log. Retention has deleted these records,
+// but an application has them. So only the others are lost.
+func (g *group) claimDeletedLocked(start uint64) {
+	type claim struct {
+		*wire.Claim
+		by *Member
+	}
+	var all []claim
+	for _, m := range g.roster.claiming {
+		m.claims.pass(g.consumer.Floor)
+		for i := 0; i < len(m.claims.Jobs) && m.claims.Jobs[i].Offset < start; i++ {
+			all = append(all, claim{&m.claims.Jobs[i], m})
+		}
+		m.claims.pass(start)
+	}
+	slices.SortStableFunc(all, func(a, b claim) int { return cmp.Compare(a.Offset, b.Offset) })
+	out, now, deleted := &g.partition.commands, nowMs(), consumers.Range{End: start}
+	left, kept := g.queue.Left(deleted), offsets.Set{}
+	for _, c := range all {
+		if c.Running() {
+			g.queue.Skip(c.Offset, out)
+			g.queue.NoteSkipped(out)
+			g.queue.Offer(c.Offset, c.Key, now)
+		}
+		if c.Deliveries == 0 || c.Running() && g.queue.Claim(&c.by.worker, c.Offset, c.Key, c.Claim, now, out) {
+			kept.Append(offsets.Range{Start: c.Offset, End: c.End()})
+		}
+	}
+	g.loseLocked(deleted, without(left, kept))
+}
+
+// without returns the offsets of all that kept lacks. It sorts all.
+func without(all []consumers.Range, kept offsets.Set) (rest []consumers.Range) {
+	slices.SortFunc(all, func(a, b consumers.Range) int { return cmp.Compare(a.Start, b.Start) })
+	var set offsets.Set
+	for _, r := range all {
+		set.Append(offsets.Range(r))
+	}
+	for _, r := range set.Without(kept) {
+		rest = append(rest, consumers.Range(r))
+	}
+	return rest
 }
 
 // checkClaims decides the claims of p.claimant for the records that look has found below end.

@@ -73,9 +73,14 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 
 // loseDeletedLocked has a queue give up the records below the start of the log. It must have a member.
 func (g *group) loseDeletedLocked() {
+	deleted := consumers.Range{End: g.partition.part.Start()}
+	g.loseLocked(deleted, g.queue.Left(deleted))
+}
+
+// loseLocked passes the deleted records that no worker has, and reports those of left as lost.
+func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 	a := g.partition
-	deleted := consumers.Range{End: uint64(a.part.Raft.LogStart())}
-	lost, count := a.sum(g.queue.Left(deleted))
+	lost, count := a.sum(left)
 	g.queue.Pass(deleted, &a.commands)
 	if count > 0 {
 		a.noteLostLocked(g.consumer, lost, count)

@@ -121,7 +121,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	m.inFlight, m.waits = int(min(q.MaxInFlight, 1<<30)), m.Share != nil && m.Share.Waits()
 	m.worker.Max = m.inFlight
 	m.pauseLocked()
-	m.claims.Claims = q.Claims
+	m.claims = claims{Claims: q.Claims, all: q.Claims.Jobs}
 	g.joinQueueLocked(m)
 	return false, nil
 }

@@ -3,7 +3,6 @@ package consume
 import (
 	"cmp"
 	"errors"
-	"hash/maphash"
 	"slices"
 	"sync"
 	"time"
@@ -230,11 +229,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 		if offset < from || b.Mixed() && !env.Matches(p.filters, rec.Subject) {
 			continue
 		}
-		key := uint64(0)
-		if len(rec.Key) > 0 {
-			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
-		}
-		one := found{offset: offset, key: key, stored: stored, delay: rec.Delay()}
+		one := found{offset: offset, key: wire.KeyHash(rec.Key), stored: stored, delay: rec.Delay()}
 		if one.delay > 0 {
 			one.due, p.delays = p.part.StoredAt(offset, int64(stored))+one.delay+p.skew, true
 		}

@@ -49,7 +49,7 @@ func (rs *Replicas) learn(p *Partition, read func() error) {
 	}
 }
 
-// KeySeed makes the hashes of keys. Only this node uses them, as what workers have is not replicated.
+// KeySeed makes the hashes of keys. Only this node uses them.
 var KeySeed = maphash.MakeSeed()
 
 // The next three methods are those of latest.Keeper, without the records of unfinished erasures, and with the errors of a Reader.

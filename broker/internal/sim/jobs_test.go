@@ -230,6 +230,71 @@ func TestJobsDoNotWaitIfAllAreDone(t *testing.T) {
 	b.gets("a2/1", time.Second)
 }
 
+// The new leader cannot read the keys of the running jobs, because their records have expired.
+func TestJobsKeepTheirKeysWithoutRecords(t *testing.T) {
+	w := newJobWorld(newCluster(t, 3))
+	options := []client.QueueOption{client.OnDemand(), client.AckWait(time.Minute)}
+	a, b := w.worker(options...), w.worker(options...)
+	for _, key := range []string{"a", "b", "c", "d"} {
+		must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(key + "1"), TTL: 5 * time.Second}))
+	}
+	jobs := a.gets("a1/1 b1/1 c1/1 d1/1", time.Second)
+	w.add("a2 b2 c2 d2 e1")
+	time.Sleep(10 * time.Second)
+	w.changeLeader()
+	b.gets("e1/1", time.Second)[0].Ack()
+	w.changeLeader()
+	b.gets("", 10*time.Second)
+
+	jobs[0].Ack()
+	jobs[1].Nak(time.Hour)
+	jobs[2].Extend(time.Hour)
+	a.flushes(nil)
+	for _, d := range b.gets("a2/1 b2/1", time.Second) {
+		d.Ack()
+	}
+	b.gets("", 30*time.Second)
+	b.gets("d2/1", 15*time.Second)[0].Ack()
+	b.gets("", time.Minute)
+	w.ok(a.Close(), "close")
+	b.gets("c2/1", time.Second)
+}
+
+// Retention deletes two running jobs, and between them one that no worker has.
+func TestJobsAreNotLostWhileTheyRun(t *testing.T) {
+	w := newJobWorld(newCluster(t, 3))
+	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
+	lost := func(want uint64) {
+		t.Helper()
+		if found, _ := w.leader("jobs").node().Consumers.Routine(w.ctx); len(found) != 1 || found[0].Lost != want {
+			t.Fatalf("want a queue that has lost %d records: %+v", want, found)
+		}
+	}
+	w.add("a1 b1 b2 c1")
+	ofA, ofB := a.gets("a1/1", time.Second), b.gets("b1/1 c1/1", time.Second)
+	w.add("a2 d1")
+	ofA = append(ofA, a.gets("d1/1", time.Second)...)
+	w.ok(w.leader("jobs").replica(w.leader("jobs").node().Catalog.State().Stream("jobs").ID, 0).Raft.DeleteBelow(4), "delete")
+	b.cut()
+	w.changeLeader()
+	time.Sleep(time.Second)
+	w.heal()
+	time.Sleep(10 * time.Second)
+	lost(1)
+	w.changeLeader()
+	for _, d := range append(ofB, ofA[1]) {
+		d.Ack()
+	}
+	b.flushes(nil)
+	time.Sleep(time.Second)
+	if found, _ := w.leader("jobs").node().Consumers.Routine(w.ctx); found[0].InFlight != 1 {
+		t.Errorf("a1 must still run: %+v", found)
+	}
+	ofA[0].Ack()
+	a.flushes(nil)
+	lost(1)
+}
+
 func TestJobsAreNotClaimedAfterASeek(t *testing.T) {
 	w := newJobWorld(newCluster(t, 3))
 	a := w.worker(client.OnDemand())

@@ -1,0 +1,77 @@
+package consumers
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// removedJobs still run, but the queue has no record for them: compaction, a TTL or an erasure has removed it before this
+// leader could read it. Until such a job ends, the records of its key wait. Any outcome ends it, because it cannot be
+// redelivered.
+type removedJobs struct {
+	jobs []record       // ascending
+	keys map[uint64]int // how many of them have each key
+}
+
+// ClaimRemoved takes a worker's word for those of its running jobs that Claim has not found.
+func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
+	all := &q.removed
+	for _, c := range claims {
+		if _, open := q.find(c.Offset); open || !c.Running() {
+			continue
+		}
+		due := now + c.Wait.Milliseconds()
+		all.jobs = append(all.jobs, record{offset: c.Offset, key: c.Key, worker: w, due: due})
+		if q.wakeAt(due); all.keys == nil {
+			all.keys = make(map[uint64]int)
+		}
+		if c.Key != 0 {
+			all.keys[c.Key]++
+		}
+	}
+	slices.SortFunc(all.jobs, func(a, b record) int { return cmp.Compare(a.offset, b.offset) })
+}
+
+// settleRemoved is Settle for removed jobs. It returns how many of them the worker has in r.
+func (q *Queue) settleRemoved(w *Worker, r Range, c *wire.Consumed, now int64) (held int) {
+	i, _ := search(q.removed.jobs, r.Start)
+	j, _ := search(q.removed.jobs, r.End)
+	q.endRemoved(i, max(i, j), func(job *record) bool {
+		if job.worker != w {
+			return false
+		}
+		if held++; c.Outcome == wire.OutcomeExtend {
+			job.due = now + cmp.Or(c.Delay.Milliseconds(), q.ackWait())
+			q.wakeAt(job.due)
+		}
+		return c.Outcome != wire.OutcomeExtend && c.Outcome != wire.OutcomeBegun
+	})
+	return held
+}
+
+// expireRemoved is Expire for removed jobs.
+func (q *Queue) expireRemoved(now int64) {
+	q.endRemoved(0, len(q.removed.jobs), func(job *record) bool { return job.due <= now })
+	for _, job := range q.removed.jobs {
+		q.wakeAt(job.due)
+	}
+}
+
+// endRemoved ends those of the removed jobs from i to j for which ends returns true.
+func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
+	all, kept := &q.removed, i
+	for k := i; k < j; k++ {
+		if job := &all.jobs[k]; !ends(job) {
+			all.jobs[kept] = *job
+			kept++
+		} else if job.key != 0 {
+			all.keys[job.key]--
+			q.look = 0
+		}
+	}
+	if all.jobs = slices.Delete(all.jobs, kept, j); len(all.jobs) == 0 {
+		*all = removedJobs{}
+	}
+}
