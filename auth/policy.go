@@ -1,6 +1,10 @@
 package auth
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
 
 // Policy decides by rules. It never changes, and is safe for concurrent use.
 type Policy struct {
@@ -51,7 +55,7 @@ func (p *Policy) HasSome(who string, right Right, filter string) bool {
 	part := p.about(who)
 	denied := part.filters(Deny, right, filter)
 	return slices.ContainsFunc(part.filters(Allow, right, filter), func(allowed string) bool {
-		return len(denied) == 0 || !covered(intersection(allowed, filter), denied)
+		return len(denied) == 0 || !covered(wire.Intersection(allowed, filter), denied)
 	})
 }
 

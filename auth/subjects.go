@@ -34,22 +34,6 @@ func SubjectFor(filter string, all []string) string {
 	return filter
 }
 
-// intersection returns the filter for the subjects that both filters match. They must overlap.
-func intersection(a, b string) string {
-	x, y := strings.Split(a, "."), strings.Split(b, ".")
-	for i := range min(len(x), len(y)) {
-		switch {
-		case x[i] == ">":
-			return strings.Join(append(x[:i], y[i:]...), ".")
-		case y[i] == ">":
-			return strings.Join(x, ".")
-		case x[i] == "*":
-			x[i] = y[i]
-		}
-	}
-	return strings.Join(x, ".")
-}
-
 // covered reports whether each subject that filter matches is matched by one of the others.
 func covered(filter string, others []string) bool {
 	if slices.ContainsFunc(others, func(other string) bool { return wire.Covers(other, filter) }) {

@@ -30,8 +30,8 @@ type Consumer struct {
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
 
-	// Awaits has the streams that it reads, and that could not tell of their copies when it was imported.
-	Awaits []uint64 `json:"awaits,omitempty"`
+	// Heard has those of its streams that told of their copies when it was imported, until a client changes it.
+	Heard []uint64 `json:"heard,omitempty"`
 }
 
 // Stream is what this package needs to know of a stream.
@@ -59,6 +59,12 @@ func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
 	return from.Kind == c.Config.Kind && !Widens(from.Filters, wanted, st)
 }
 
+// Yields reports whether a copy in a stream becomes a consumer of its own. If this one is only an earlier import, it has no
+// better right to the stream. So the result does not depend on the order in which streams return or are restored.
+func (c *Consumer) Yields(to *wire.ConsumerConfig, st Stream) bool {
+	return !SameRecords(to, &c.Config) && len(c.Heard) > 0 && !slices.Contains(c.Heard, st.ID)
+}
+
 func without(all, some []string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(f string) bool { return slices.Contains(some, f) })
 }
@@ -66,7 +72,7 @@ func without(all, some []string) []string {
 // Next returns a copy for an Edit. The caller may append to its slices.
 func (c Consumer) Next() *Consumer {
 	c.Revision, c.Moves, c.Without, c.Merged = 0, slices.Clip(c.Moves), slices.Clip(c.Without), slices.Clip(c.Merged)
-	c.Awaits = nil // no copy knows better than a client
+	c.Heard = nil // no copy knows better than a client
 	return &c
 }
 
@@ -84,6 +90,11 @@ func Subset(some, all []string) bool {
 
 // SameFilters reports whether two lists have the same filters, in any order.
 func SameFilters(a, b []string) bool { return Subset(a, b) && Subset(b, a) }
+
+// SameRecords reports whether two consumers have the same kind and filters.
+func SameRecords(a, b *wire.ConsumerConfig) bool {
+	return a.Kind == b.Kind && SameFilters(a.Filters, b.Filters)
+}
 
 // Widens reports whether the filters next may match records of a stream that the old ones do not.
 func Widens(old, next []string, st Stream) bool {

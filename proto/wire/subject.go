@@ -195,6 +195,22 @@ func Overlap(a, b string) bool {
 	}
 }
 
+// Intersection returns the filter for the subjects that both filters match. They must overlap.
+func Intersection(a, b string) string {
+	x, y := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range min(len(x), len(y)) {
+		switch {
+		case x[i] == ">":
+			return strings.Join(append(x[:i], y[i:]...), ".")
+		case y[i] == ">":
+			return strings.Join(x, ".")
+		case x[i] == "*":
+			x[i] = y[i]
+		}
+	}
+	return strings.Join(x, ".")
+}
+
 // Covers reports whether filter outer matches every subject that filter inner matches.
 func Covers(outer, inner string) bool {
 	for {

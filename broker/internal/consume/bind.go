@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/definitions"
@@ -87,7 +86,7 @@ func (a *Partition) stepLocked(name string) step {
 	case c.Binding == s.binding():
 		s.need = nothing
 	case a.localLocked(c):
-	case c.Definition == 0 && slices.Contains(s.to.Awaits, st.ID) && !settings.SameRecords(&c.Config, &s.to.Config):
+	case c.Definition == 0 && !s.owns && s.to.Yields(&c.Config, st.ForConsumers()):
 		s.need = importing
 	case !s.owns:
 		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)

@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
@@ -116,13 +117,25 @@ func TestOnlyTheFirstJoinWritesToTheCatalog(t *testing.T) {
 func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "us", Mirror: &cluster.Mirror{Source: "127.0.0.1:7420"}})
-	PutConsumer(t, n, st.ID, "billing", Positions("*"))
-	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Start: 50, End: 50}); err != nil {
-		t.Fatal(err)
+	source := CreateOn(t, n, cluster.StreamSpec{Name: "source"})
+	PutConsumer(t, n, source.ID, "billing", Positions("*"))
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	for range 60 {
+		if err := b.Append("batch", nil, nil, nil, 0); err != nil {
+			t.Fatal(err)
+		}
 	}
-	if got := stateOf(n, st.ID, "billing"); got.Start != 50 || got.Lost != 0 {
-		t.Errorf("the mirror starts at %d, and the consumer has lost %d records", got.Start, got.Lost)
+	run := wire.Run{Epoch: 1, Time: 1767225600000, Batches: b.Finish(0, false)}
+	for name, first := range map[string]api.Restore{"empty": {End: 50}, "batch": {Runs: run.AppendTo(nil)}} {
+		st := CreateOn(t, n, cluster.StreamSpec{Name: name, Mirror: &cluster.Mirror{Source: "127.0.0.1:7420"}})
+		first.Stream, first.Start = st.ID, 50
+		if _, err := Operator(n).Restore(t.Context(), first); err != nil {
+			t.Fatal(err)
+		}
+		if got := stateOf(n, st.ID, "billing"); got.Start != 50 || got.Lost != 0 {
+			t.Errorf("%s: the mirror starts at %d, and the consumer has lost %d records", name, got.Start, got.Lost)
+		}
 	}
 }
 
@@ -195,4 +208,18 @@ func TestBackupHasTheOffsetsOfARemovedFilter(t *testing.T) {
 	if c, err := saved.Decode(page.Consumers[0]); err != nil || c.Floor != 5 || c.Config.Filters[0] != "*.x" {
 		t.Errorf("%+v, %v", c, err)
 	}
+}
+
+// The copy in stream a is stale: the application has narrowed its filter since.
+func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	a := restoring(t, n, "a", Positions("*.>"))().StreamID
+	if b := restoring(t, n, "b", Positions("b.y"))(); b.Floor != 5 || b.Config.Filters[0] != "b.y" {
+		t.Errorf("b has %q at %d", b.Config.Filters, b.Floor)
+	}
+	Eventually(t, "a keeps its offset and only its subjects", func() bool {
+		got := stateOf(n, a, "w")
+		return got.Floor == 5 && slices.Equal(got.Config.Filters, []string{"a.>"})
+	})
 }

@@ -175,7 +175,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	if len(runs) > 0 {
 		first = runs[0].Base
 	}
-	if st.Mirror != nil && first > 0 && p.High() == 0 { // the copy never had earlier records, so no consumer loses them
+	if first = max(first, r.Start); st.Mirror != nil && first > 0 && p.High() == 0 { // the copy never had earlier records, so no consumer loses them
 		if err := consume.Of(p).PassRemoved(0, first); err != nil {
 			return 0, err
 		}

@@ -22,14 +22,14 @@ type streamCopies struct {
 }
 
 // fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
-// share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
-// streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
-func fromCopies(state *cluster.State, name string, all []streamCopies, unheard []*cluster.Stream) (made []*definitions.Consumer) {
+// share a consumer. Other streams get their own, because they may belong to other applications. heard are the
+// streams whose copies are known. The result includes earlier consumers that lose a stream.
+func fromCopies(state *cluster.State, name string, all []streamCopies, heard []*cluster.Stream) (made []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
 	for _, one := range all {
 		config := commonFilters(one.views)
-		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return settings.SameRecords(&c.Config, &config) })
+		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return definitions.SameRecords(&c.Config, &config) })
 		if i < 0 {
 			i, made = len(made), append(made, &definitions.Consumer{Name: name, Config: config})
 		}
@@ -41,39 +41,85 @@ func fromCopies(state *cluster.State, name string, all []streamCopies, unheard [
 	}
 	for _, c := range made {
 		takeSettings(c, views[c])
-		for _, st := range unheard {
+		for _, st := range heard {
 			if c.Reads(st.ForConsumers()) {
-				c.Awaits = append(c.Awaits, st.ID)
-			}
-		}
-		if len(made) == 1 && state.Consumers.Named(name) == nil {
-			break
-		}
-		for _, id := range slices.Sorted(maps.Keys(state.Streams)) { // a deleted stream can return
-			st := state.Streams[id]
-			if !c.Reads(st.ForConsumers()) {
-				continue
-			}
-			if owners[id] = cmp.Or(owners[id], reading(state, name, st), c); owners[id] != c {
-				cede(c, id)
+				c.Heard = append(c.Heard, st.ID)
 			}
 		}
 	}
-	for _, old := range state.Consumers.Named(name) {
-		next := old.Next()
-		for _, one := range all {
-			if old.Reads(one.stream.ForConsumers()) {
-				cede(next, one.stream.ID)
-			}
+	if len(made) > 1 || state.Consumers.Named(name) != nil {
+		return divide(state, made, owners)
+	}
+	return made
+}
+
+// divide gives each stream to one of the consumers with a name. owners has the streams with new copies. It returns the new
+// consumers, and the earlier ones that lose a stream.
+func divide(state *cluster.State, made []*definitions.Consumer, owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
+	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *cluster.Stream) int { return cmp.Compare(a.ID, b.ID) })
+	for _, old := range state.Consumers.Named(made[0].Name) {
+		next, loses := old.Next(), false
+		for _, st := range where(streams, func(st *cluster.Stream) bool { return old.Reads(st.ForConsumers()) }) {
+			loses, owners[st.ID] = loses || owners[st.ID] != nil, cmp.Or(owners[st.ID], next)
 		}
-		if next.Awaits = old.Awaits; len(next.Without) > len(old.Without) {
+		if next.Heard = old.Heard; loses {
 			made = append(made, next)
 		}
 	}
+	narrowStale(made, streams, owners)
 	for _, c := range made {
+		for _, st := range streams { // a deleted stream can return
+			if !c.Reads(st.ForConsumers()) {
+				continue
+			}
+			if owners[st.ID] = cmp.Or(owners[st.ID], c); owners[st.ID] != c {
+				c.Without, c.Differed = append(c.Without, st.ID), reachedAnother
+			}
+		}
 		dropCeded(state, c)
 	}
 	return made
+}
+
+const reachedAnother = "its filters reached a stream of another consumer with its name"
+
+// narrowStale limits stale copies to the streams that they own, so that they collide with no future stream. A copy is stale
+// if it overlaps another one and reaches its stream, because a member with its filters would have changed that one too.
+// Usually the application has narrowed its filters since.
+func narrowStale(all []*definitions.Consumer, streams []*cluster.Stream, owners map[uint64]*definitions.Consumer) {
+	narrowed := make(map[*definitions.Consumer][]string)
+	for _, c := range all {
+		var own []string
+		stale := false
+		for _, st := range streams {
+			if owner := owners[st.ID]; owner == c {
+				own = append(own, st.AllSubjects()...)
+			} else if owner != nil && st.Deleted == 0 && c.Reads(st.ForConsumers()) {
+				stale = stale || definitions.Overlap(c.Config.Filters, owner.Config.Filters)
+			}
+		}
+		if stale && len(c.Heard) > 0 {
+			narrowed[c] = within(c.Config.Filters, own)
+		}
+	}
+	for c, filters := range narrowed {
+		if len(filters) > 0 && len(filters) <= wire.MaxStreamSubjects {
+			c.Config.Filters, c.Differed = filters, reachedAnother
+		}
+	}
+}
+
+// within returns the filters for what matches both lists.
+func within(filters, subjects []string) (both []string) {
+	for _, f := range filters {
+		for _, subject := range subjects {
+			if wire.Overlap(f, subject) {
+				both = append(both, wire.Intersection(f, subject))
+			}
+		}
+	}
+	slices.Sort(both)
+	return slices.Compact(both)
 }
 
 // dropCeded removes the filters that reach only ceded streams. No member could join with them, and no file declare them.
@@ -93,11 +139,6 @@ func dropCeded(state *cluster.State, c *definitions.Consumer) {
 	if len(kept) > 0 {
 		c.Config.Filters = kept
 	}
-}
-
-// cede leaves a stream to another consumer with the same name.
-func cede(c *definitions.Consumer, stream uint64) {
-	c.Without, c.Differed = append(c.Without, stream), "its filters reached a stream of another consumer with its name"
 }
 
 // commonFilters returns the kind and the filters of a stream's copies: those of the running members, or else all.

@@ -39,6 +39,7 @@ func TestFromCopies(t *testing.T) {
 			`[*.x] 1 "" 0s without [2] differed;[b.y] 2 "" 0s;`},
 		"stale filter": {views{queue("a.x", 0, "", 0), queue("b.x", 0, "", 0)}, views{queue("b.y", 0, "", 0)},
 			`[a.x] 0 "" 0s without [2] differed;[b.y] 0 "" 0s;`},
+		"narrowed filter": {views{queue(">", 0, "", 0)}, views{queue("b.*", 0, "", 0)}, `[a.>] 0 "" 0s differed;[b.*] 0 "" 0s;`},
 		"earliest start": {views{since(9, queue("a.x", 0, "", 0)), since(7, queue("a.x", 0, "", 0))}, nil,
 			`[a.x] 0 "" 0s begin 7;`},
 	} {
@@ -47,7 +48,7 @@ func TestFromCopies(t *testing.T) {
 			copies = append(copies, streamCopies{state.Streams[2], x.b})
 		}
 		got := ""
-		for _, c := range fromCopies(state, "workers", copies, nil) {
+		for _, c := range fromCopies(state, "workers", copies, []*cluster.Stream{state.Streams[1], state.Streams[2]}) {
 			got += fmt.Sprintf("%v %d %q %v", c.Config.Filters, c.Config.MaxDeliveries, c.Config.DeadLetter, c.Config.Expire)
 			for _, m := range c.Moves {
 				got += fmt.Sprintf(" %s %d", m.Kind, m.Start.Value)

@@ -99,15 +99,13 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			copies[name] = append(copies[name], streamCopies{st, views})
 		}
 	}
-	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *cluster.Stream) bool {
-		return len(s.in(st)) == 0
-	})
+	heard := where(state.Living(), func(st *cluster.Stream) bool { return len(s.in(st)) > 0 })
 	names, imports := slices.Sorted(maps.Keys(copies)), state.Consumers.Imports
 	for len(names) > 0 || len(surveyed) > 0 {
 		imports++
 		c := definitions.Change{Import: imports}
 		for ; len(names) > 0 && len(c.Edits) < editsAtOnce; names = names[1:] {
-			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]], unheard)...))
+			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]], heard)...))
 		}
 		if len(names) == 0 {
 			c.Surveyed, surveyed = surveyed, nil

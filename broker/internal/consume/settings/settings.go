@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -78,11 +77,6 @@ func checkLetterLoop(c *wire.ConsumerConfig) error {
 		}
 	}
 	return nil
-}
-
-// SameRecords reports whether two consumers have the same kind and filters.
-func SameRecords(a, b *wire.ConsumerConfig) bool {
-	return a.Kind == b.Kind && definitions.SameFilters(a.Filters, b.Filters)
 }
 
 // Differences names the settings that differ, with both values. It returns "" if none does.
