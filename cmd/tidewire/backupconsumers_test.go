@@ -256,6 +256,20 @@ func TestRestoreConsumersUntil(t *testing.T) {
 }
 
 // A restore fails after the consumers of its first stream. It continues with a backup that has fewer acks.
+func TestRestoreNamesOffsetsThatDoNotFit(t *testing.T) {
+	t.Parallel()
+	s, store := newSite(t, ""), t.TempDir()
+	s.pubs("jobs.old", "a")
+	s.pubs("jobs.new", "b")
+	s.says("sub jobs.new --as audit --count 1")
+	s.says("backup create " + store)
+	s.says("consumer rm audit --yes")
+	s.says("sub jobs.* --as audit --count 2")
+	s.says("stream rm jobs --yes")
+	s.says("backup restore "+store, "consumer audit starts at the first record of stream jobs")
+	s.says("sub jobs.* --as audit --count 2", "a\nb")
+}
+
 func TestResumedRestoreReplacesConsumers(t *testing.T) {
 	t.Parallel()
 	from, to, store := newSite(t, ""), newSite(t, ""), t.TempDir()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -71,6 +72,12 @@ func TestConsumerWhosePartitionsAreDown(t *testing.T) {
 	}
 	p.start(int(holder - 1))
 	p.says(read, "again")
+
+	clitest.StopNode(t, p.nodes[holder-1])
+	p.do("consumer rm billing --yes")
+	p.typing("consumers: {first: {filter: " + name + "}}").ok(applying()...) // the only one
+	p.start(int(holder - 1))
+	p.says("consumer ls", "first")
 }
 
 // importedGroups upgrades two groups with one name, whose filters both reach a third stream.
@@ -89,5 +96,33 @@ func (p *patient) importedGroups() {
 			p.t.Errorf("the settings were\n%s\nand are\n%s", before, now)
 		}
 		p.says("consumer confirm billing", "has no import note")
+	}
+}
+
+// The application has narrowed its filter, and left a copy with the old one in the stream logs.
+func TestImportedStaleCopyBlocksNoStream(t *testing.T) {
+	t.Parallel()
+	p := &patient{shell: newCLI(t, nil)}
+	p.grow(1)
+	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = t.TempDir(), cluster.FormatUpgrade-1 })
+	p.do("stream create logs", "stream create eu --subject orders.eu", "pub logs 1", "pub orders.eu 1", "sub > --as app --count 2")
+	join := func(filter string) {
+		if err := sure(p.connect().Consumer(t.Context(), "app", filter, client.JoinAll())).Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	join("orders.>")
+	p.restart(func(c *broker.Config) { c.MaxFormat = 0 })
+	p.do("cluster upgrade --yes")
+	waitFor(t, "the import", func() bool { return strings.Contains(p.run("consumer", "ls").err, "import note for app") })
+	p.typing(p.ok("export")).ok(applying()...)
+	p.do("stream create asia --subject orders.asia", "pub orders.asia east", "pub logs later")
+	p.says("sub orders.> --as app --count 1", "east")
+
+	join(">") // the two become one, with the offsets of both
+	p.says("sub > --as app --count 1", "later")
+	var shown struct{ Lag struct{ Records int } }
+	if err := json.Unmarshal([]byte(p.ok("consumer", "show", "app", "--json")), &shown); err != nil || shown.Lag.Records != 0 {
+		t.Errorf("%+v, %v", shown, err)
 	}
 }

@@ -61,29 +61,44 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 	return out, nil
 }
 
-// RestoreConsumer adds a consumer from a backup to a partition. halted says why a NATS push consumer will not deliver.
-func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32, data []byte) (halted string, err error) {
+// RestoredConsumer says why a consumer does not continue as it is in the backup.
+type RestoredConsumer struct {
+	Halted     string // why a NATS push consumer will not deliver
+	StartsOver bool   // the catalog has a consumer with its name, which the offsets do not fit
+}
+
+func startsOver(state *cluster.State, st *cluster.Stream, one *saved.Consumer) bool {
+	if ofKafkaOrNATS := one.Committed || one.Note != ""; ofKafkaOrNATS || state.Consumers == nil {
+		return false
+	}
+	stream := st.ForConsumers()
+	c := state.Consumers.Reading(one.Name, stream)
+	return c != nil && !c.Yields(&one.Config, stream) && !c.Continues(&one.Config, stream)
+}
+
+// RestoreConsumer adds a consumer from a backup to a partition.
+func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32, data []byte) (out RestoredConsumer, err error) {
 	en := c.engine
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
 	if err == nil {
 		err = en.Catalog.State().AllRead(cluster.FormatBackups)
 	}
 	if err != nil {
-		return "", err
+		return out, err
 	}
 	one, err := saved.Decode(data)
 	if err == nil && one.Note != "" {
-		halted, err = c.adopt(st, one)
+		out.Halted, err = c.adopt(st, one)
 	}
 	if err != nil {
-		return "", &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
+		return out, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
 	}
 	if err := en.Saver.MayRestore(ctx, st, one, c.Applicant()); err != nil {
-		return "", err
+		return out, err
 	}
 	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
 	if err != nil {
-		return "", err
+		return out, err
 	}
 	defer made()
 	format := cluster.FormatBackups
@@ -91,15 +106,16 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 		format = cluster.FormatPauses
 	}
 	if err := en.UseFormat(format); err != nil {
-		return "", err
+		return out, err
 	}
 	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
 		one.Since = 0 // as for a consumer that is created now
 	}
 	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
-		return "", err
+		return out, err
 	}
-	return halted, c.restoreGroup(ctx, st, one)
+	out.StartsOver = startsOver(en.Catalog.State(), st, one)
+	return out, c.restoreGroup(ctx, st, one)
 }
 
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a

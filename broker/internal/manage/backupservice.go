@@ -29,8 +29,8 @@ func (s *backupService) RestoreConsumer(ctx context.Context, r *adminv1.RestoreC
 	if r.GetRemoveAll() {
 		return new(adminv1.RestoreConsumerResponse), s.node.caller(ctx).RemoveRestoredConsumers(ctx, r.Id, r.Partition)
 	}
-	halted, err := s.node.caller(ctx).RestoreConsumer(ctx, r.Id, r.Partition, r.GetConsumer())
-	return &adminv1.RestoreConsumerResponse{Halted: halted}, err
+	got, err := s.node.caller(ctx).RestoreConsumer(ctx, r.Id, r.Partition, r.GetConsumer())
+	return &adminv1.RestoreConsumerResponse{Halted: got.Halted, StartsOver: got.StartsOver}, err
 }
 
 // AddCopy implements adminv1.BackupServiceServer.

@@ -41,6 +41,7 @@ func TestSeekAndLag(t *testing.T) {
 		{admin.Target{}, client.ErrMalformed, 3, 3},
 		{admin.Target{}.InStream("eu"), client.ErrMalformed, 3, 3},
 		{admin.ToTime(time.Time{}), client.ErrMalformed, 3, 3},
+		{admin.ToOffset("eu", 0, 0).InStream("us"), client.ErrMalformed, 3, 3},
 		{admin.ToFirst().InStream(""), client.ErrMalformed, 3, 3},
 		{admin.ToFirst().InStream("asia"), client.ErrMalformed, 3, 3},
 		{admin.ToOffset("eu", 1, 0), client.ErrMalformed, 3, 3},

@@ -40,8 +40,13 @@ func ToOffset(stream string, partition uint32, offset uint64) Target {
 	return Target{&adminv1.SeekConsumerRequest{To: to, Partition: &partition}, &stream}
 }
 
-// InStream limits the target to one stream.
-func (t Target) InStream(name string) Target { return Target{t.request, &name} }
+// InStream limits the target to one stream. The result is invalid if the target names another one.
+func (t Target) InStream(name string) Target {
+	if t.stream != nil && *t.stream != name {
+		return Target{}
+	}
+	return Target{t.request, &name}
+}
 
 // SeekConsumer moves a consumer, also while members run. If a queue moves forward, its acked records stay acked. After
 // any other move, all records from the target on are redelivered. If consumers in different streams share the name, it
@@ -51,7 +56,8 @@ func (t Target) InStream(name string) Target { return Target{t.request, &name} }
 // partition that the consumer does not read.
 func (a *Admin) SeekConsumer(ctx context.Context, name string, to Target) error {
 	if to.request == nil {
-		return invalid("SeekConsumer needs a target: ToFirst, ToNext, ToOffset, or ToTime with a time that is not zero")
+		return invalid("SeekConsumer needs a target: ToFirst, ToNext, ToOffset, or ToTime with a time that is not zero, " +
+			"in at most one stream")
 	}
 	r := proto.CloneOf(to.request)
 	if r.Consumer = name; to.stream != nil {

@@ -265,7 +265,9 @@ func (*RestoreConsumerRequest_RemoveAll) isRestoreConsumerRequest_Change() {}
 type RestoreConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Why the credentials with which a NATS push consumer was created are not valid here. Empty if they are.
-	Halted        string `protobuf:"bytes,1,opt,name=halted,proto3" json:"halted,omitempty"`
+	Halted string `protobuf:"bytes,1,opt,name=halted,proto3" json:"halted,omitempty"`
+	// A consumer with this name already reads the stream, and the offsets do not fit its kind or filters. It starts at the first record.
+	StartsOver    bool `protobuf:"varint,2,opt,name=starts_over,json=startsOver,proto3" json:"starts_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -305,6 +307,13 @@ func (x *RestoreConsumerResponse) GetHalted() string {
 		return x.Halted
 	}
 	return ""
+}
+
+func (x *RestoreConsumerResponse) GetStartsOver() bool {
+	if x != nil {
+		return x.StartsOver
+	}
+	return false
 }
 
 // Copy is a place that may have records of a stream.
@@ -708,9 +717,11 @@ const file_admin_v1_backup_proto_rawDesc = "" +
 	"\bconsumer\x18\x03 \x01(\fH\x00R\bconsumer\x12\x1f\n" +
 	"\n" +
 	"remove_all\x18\x04 \x01(\bH\x00R\tremoveAllB\b\n" +
-	"\x06change\"1\n" +
+	"\x06change\"R\n" +
 	"\x17RestoreConsumerResponse\x12\x16\n" +
-	"\x06halted\x18\x01 \x01(\tR\x06halted\"\x95\x01\n" +
+	"\x06halted\x18\x01 \x01(\tR\x06halted\x12\x1f\n" +
+	"\vstarts_over\x18\x02 \x01(\bR\n" +
+	"startsOver\"\x95\x01\n" +
 	"\x04Copy\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\tR\x05place\x12\x0e\n" +

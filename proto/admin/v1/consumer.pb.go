@@ -898,7 +898,9 @@ type ListConsumersResponse struct {
 	// Partitions without a leader that answers. Consumers without an id that have read only these are missing from the list.
 	Unanswered []*UnansweredPartitions `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	// The list lacks consumers in streams that the caller sees, because the caller may not read all that they read.
-	Withheld      bool `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
+	Withheld bool `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
+	// The catalog defines consumer groups and queues, as in data format 21.
+	InCatalog     bool `protobuf:"varint,5,opt,name=in_catalog,json=inCatalog,proto3" json:"in_catalog,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -957,6 +959,13 @@ func (x *ListConsumersResponse) GetUnanswered() []*UnansweredPartitions {
 func (x *ListConsumersResponse) GetWithheld() bool {
 	if x != nil {
 		return x.Withheld
+	}
+	return false
+}
+
+func (x *ListConsumersResponse) GetInCatalog() bool {
+	if x != nil {
+		return x.InCatalog
 	}
 	return false
 }
@@ -2165,14 +2174,16 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x1a\n" +
-	"\bseparate\x18\x04 \x01(\bR\bseparate\"\xdf\x01\n" +
+	"\bseparate\x18\x04 \x01(\bR\bseparate\"\xfe\x01\n" +
 	"\x15ListConsumersResponse\x129\n" +
 	"\tconsumers\x18\x01 \x03(\v2\x1b.tidewire.admin.v1.ConsumerR\tconsumers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12G\n" +
 	"\n" +
 	"unanswered\x18\x03 \x03(\v2'.tidewire.admin.v1.UnansweredPartitionsR\n" +
 	"unanswered\x12\x1a\n" +
-	"\bwithheld\x18\x04 \x01(\bR\bwithheld\"N\n" +
+	"\bwithheld\x18\x04 \x01(\bR\bwithheld\x12\x1d\n" +
+	"\n" +
+	"in_catalog\x18\x05 \x01(\bR\tinCatalog\"N\n" +
 	"\x14UnansweredPartitions\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +

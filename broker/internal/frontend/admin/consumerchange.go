@@ -42,7 +42,7 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 			return nil, err
 		}
 	} else if n.empty() {
-		return nil, errNotRead
+		return nil, s.errNotRead(r)
 	}
 	if local := n.local(); !r.ValidateOnly && !local.empty() {
 		if _, err := changeAll(ctx, all, change, local.states); err != nil {
@@ -65,7 +65,18 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	return out, nil
 }
 
-var errNotRead = badField("stream", "the consumer does not read this stream or partition, or no member has joined it yet")
+func (s *Server) errNotRead(r *adminv1.SeekConsumerRequest) error {
+	place := fmt.Sprintf("stream %q", r.Stream)
+	if r.Partition != nil {
+		place = fmt.Sprintf("partition %d of %s", *r.Partition, place)
+	} else if r.Stream == "" {
+		place = "any stream"
+	}
+	if s.node.State().Consumers == nil {
+		place += ", or no member has joined it there yet"
+	}
+	return badField("stream", "the consumer does not read %s", place)
+}
 
 // choosePartition reduces n to the one partition of a seek. Its leader takes the seek without the catalog.
 func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekConsumerRequest) error {
@@ -81,7 +92,7 @@ func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekC
 	}
 	switch n.defined = nil; {
 	case n.empty():
-		return errNotRead
+		return s.errNotRead(r)
 	case r.Partition == nil && len(n.states) > 1:
 		return badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(n.states))
 	case r.GetOffset() > n.states[0].High: // another node's refusal would come without its code

@@ -44,7 +44,9 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 	if all, err = s.node.Consumers(); err != nil {
 		return nil, nil, err
 	}
-	if err := wire.ValidConsumerName(name); err != nil {
+	if err := wire.ValidConsumerName(name); name == "" {
+		return nil, nil, badField("consumer", "%v", err)
+	} else if err != nil {
 		return nil, nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
 	}
 	unconfirmed := s.node.Confirm(ctx)

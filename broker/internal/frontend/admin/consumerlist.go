@@ -43,6 +43,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 		}
 	}
 	sees := s.sees(ctx)
+	l.out.InCatalog = s.node.State().Consumers != nil
 	l.out.Unanswered = unanswered(l.silent, func(st *cluster.Stream) bool { return l.wants(st) && sees(st) })
 	if unconfirmed != nil && len(l.out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
 		return nil, unconfirmed

@@ -63,14 +63,14 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 	})
 	if err == nil && kinds[applyplan.KindConsumer] {
 		err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-			all, unanswered, err := cli.ListConsumers(ctx, s, true)
-			inCatalog := slices.ContainsFunc(all, applyplan.InCatalog)
+			list, err := cli.ListConsumers(ctx, s, true)
+			unanswered := list.Unanswered
 			for _, st := range now.Streams {
-				if len(unanswered) > 0 && !needed(st, inCatalog) {
+				if len(unanswered) > 0 && !needed(st, list.InCatalog) {
 					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
 				}
 			}
-			if now.Consumers = all; len(unanswered) > 0 {
+			if now.Consumers = list.All; len(unanswered) > 0 {
 				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
 			}
 			return err

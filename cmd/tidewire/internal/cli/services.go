@@ -24,24 +24,31 @@ func DeletedStreams(ctx context.Context, s adminv1.StreamServiceClient) ([]*admi
 	return slices.DeleteFunc(all, func(st *adminv1.Stream) bool { return st.DeleteTime == nil }), err
 }
 
+// ConsumerList is all pages of an adminv1.ListConsumersResponse.
+type ConsumerList struct {
+	All        []*adminv1.Consumer
+	Unanswered []string // partitions, as STREAM/NUMBER
+	InCatalog  bool
+}
+
 // ListConsumers returns all consumers, and the names of the partitions that did not answer.
-func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separate bool) (all []*adminv1.Consumer, unanswered []string, err error) {
+func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separate bool) (list ConsumerList, err error) {
 	known := make(map[string]bool)
 	for token := ""; ; {
 		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token, Separate: separate})
 		if err != nil {
-			return nil, nil, err
+			return ConsumerList{}, err
 		}
-		all = append(all, page.Consumers...)
+		list.All, list.InCatalog = append(list.All, page.Consumers...), page.InCatalog
 		for _, u := range page.Unanswered {
 			for _, partition := range u.Partitions {
 				if name := fmt.Sprintf("%s/%d", u.Stream, partition); !known[name] {
-					known[name], unanswered = true, append(unanswered, name)
+					known[name], list.Unanswered = true, append(list.Unanswered, name)
 				}
 			}
 		}
 		if token = page.NextPageToken; token == "" {
-			return all, unanswered, nil
+			return list, nil
 		}
 	}
 }

@@ -60,7 +60,7 @@ type consumerJSON struct {
 	Unknown       uint32                  `json:"unknown_partitions,omitempty" doc:"partitions that do not answer; the other fields do not count them"`
 	Partitions    []consumerPartitionJSON `json:"partitions,omitempty" doc:"progress in each partition; only in consumer show"`
 
-	NoStream   bool           `json:"no_stream,omitempty" doc:"it reads no stream at present, so it has settings but no offsets"`
+	NoStream   bool           `json:"no_stream,omitempty" doc:"it reads no stream now, so it has settings but no offsets"`
 	ImportNote string         `json:"import_note,omitempty" doc:"what an upgrade or a restore had to decide; consumer confirm clears it"`
 	SameName   []namesakeJSON `json:"same_name,omitempty" doc:"each consumer, if several have this name; the other fields sum them up"`
 
@@ -219,11 +219,11 @@ func consumerLsCommand(a *cli.App) *cobra.Command {
 			out := []consumerJSON{}
 			var unanswered []string
 			err := cn.Consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				all, silent, err := cli.ListConsumers(ctx, s, false)
-				unanswered = silent
+				list, err := cli.ListConsumers(ctx, s, false)
+				unanswered = list.Unanswered
 				now := time.Now()
 				out = out[:0]
-				for _, one := range all {
+				for _, one := range list.All {
 					out = append(out, consumerOf(one, now))
 				}
 				return err
@@ -414,8 +414,8 @@ func completeConsumers(cn *cli.Connection, c *cobra.Command) {
 		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
 		defer cancel()
 		_ = cn.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
-			all, _, err := cli.ListConsumers(ctx, s, false)
-			for _, one := range all {
+			list, err := cli.ListConsumers(ctx, s, false)
+			for _, one := range list.All {
 				out = append(out, one.Name)
 			}
 			return err

@@ -108,7 +108,7 @@ Records that were erased from the cluster after the backup are back after a rest
 	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
 	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
 	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
-	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; consumers then start as new")
+	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; existing consumers start at the first one")
 	c.Flags().BoolVar(&f.keepAcks, "keep-acks", false, "with --until, keep the later acks of the restored records")
 	c.Flags().BoolVar(&f.access, "access", false, "also restore the ACLs, quotas and revocations that the cluster lacks")
 	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")

@@ -145,6 +145,10 @@ func (t *restoreTarget) restoreConsumers(ctx context.Context, into *adminv1.Stre
 						return consumerNotRestored("consumer "+c.Name+" of stream "+into.Name+" was not restored", err)
 					}
 				}
+				if got.StartsOver {
+					note("consumer %s starts at the first record of stream %s, because its kind or filters have changed since the backup; "+
+						"`tidewire consumer seek` moves it", c.Name, into.Name)
+				}
 				if got.Halted != "" {
 					note("consumer %s pushes nothing until its application creates or updates it with valid credentials: %s", c.Name, got.Halted)
 				}
