@@ -274,9 +274,17 @@ func (q *Queue) Pass(r Range, out *Commands) {
 }
 
 // HeldBelow reports whether a worker has a record below an offset.
-func (q *Queue) HeldBelow(offset uint64) bool {
-	end, _ := q.find(offset)
-	return slices.ContainsFunc(q.live[:end], func(r record) bool { return r.worker != nil })
+func (q *Queue) HeldBelow(offset uint64) bool { return q.CountHeld(offset) > 0 }
+
+// CountHeld returns how many records below an offset workers have.
+func (q *Queue) CountHeld(below uint64) (n uint64) {
+	end, _ := q.find(below)
+	for i := range end {
+		if q.live[i].worker != nil {
+			n++
+		}
+	}
+	return n
 }
 
 // Drop finishes a record that was offered, also if a worker has it.

@@ -64,6 +64,9 @@ func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 	if counted && !t.vague && t.floor == c.Floor && t.to >= s.Start {
 		passed = min(passed, t.passed)
 	}
+	if g := a.groups[c.Name]; g != nil && g.queue != nil { // a running job needs no record
+		passed -= min(passed, g.queue.CountHeld(s.Start))
+	}
 	s.Lost = c.Lost + passed
 	if s.LostAtLeast = min(t.wanted, s.Lost); env.CoversAll(a.part.Stream(), c.Config.Filters) {
 		s.LostAtLeast = s.Lost
