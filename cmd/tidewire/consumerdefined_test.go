@@ -115,7 +115,10 @@ func TestImportedStaleCopyBlocksNoStream(t *testing.T) {
 	p.restart(func(c *broker.Config) { c.MaxFormat = 0 })
 	p.do("cluster upgrade --yes")
 	waitFor(t, "the import", func() bool { return strings.Contains(p.run("consumer", "ls").err, "import note for app") })
-	p.typing(p.ok("export")).ok(applying()...)
+	exported := p.run("export")
+	if got := p.typing(exported.out).ok(applying()...); exported.err != "" || got != "nothing to change\n" {
+		t.Errorf("apply says %q to %+v", got, exported)
+	}
 	p.do("stream create asia --subject orders.asia", "pub orders.asia east", "pub logs later")
 	p.says("sub orders.> --as app --count 1", "east")
 

@@ -166,7 +166,7 @@ func (t *Table) Admits(st Stream) error {
 func ErrCapture(name, stream string) error {
 	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(
 		"two consumers have the name %q, and both would read stream %q, so the two would become one: "+
-			"give their subjects to different streams, or remove one of them with `tidewire consumer rm --id`", name, stream)}
+			"give their subjects to different streams, or have one of them removed with `tidewire consumer rm --id`", name, stream)}
 }
 
 // CheckRoom returns an error if the table takes no further consumer.

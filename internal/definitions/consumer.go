@@ -30,8 +30,10 @@ type Consumer struct {
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
 
-	// Heard has those of its streams that told of their copies when it was imported, until a client changes it.
-	Heard []uint64 `json:"heard,omitempty"`
+	// Awaits has the streams that it reads, and that could not tell of their copies when it was imported.
+	Awaits []uint64 `json:"awaits,omitempty"`
+	// Restored says that it comes from a backup, and no client has used it since. It may be a stale copy.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // Stream is what this package needs to know of a stream.
@@ -59,10 +61,11 @@ func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
 	return from.Kind == c.Config.Kind && !Widens(from.Filters, wanted, st)
 }
 
-// Yields reports whether a copy in a stream becomes a consumer of its own. If this one is only an earlier import, it has no
-// better right to the stream. So the result does not depend on the order in which streams return or are restored.
-func (c *Consumer) Yields(to *wire.ConsumerConfig, st Stream) bool {
-	return !SameRecords(to, &c.Config) && len(c.Heard) > 0 && !slices.Contains(c.Heard, st.ID)
+// Yields reports whether a copy in a stream becomes a consumer of its own, because this one has no better right to the
+// stream. So the result does not depend on the order in which streams return or are restored. known says that the stream
+// existed when this one was imported.
+func (c *Consumer) Yields(to *wire.ConsumerConfig, st Stream, known bool) bool {
+	return !SameRecords(to, &c.Config) && (slices.Contains(c.Awaits, st.ID) || c.Restored && !known)
 }
 
 func without(all, some []string) []string {
@@ -72,7 +75,7 @@ func without(all, some []string) []string {
 // Next returns a copy for an Edit. The caller may append to its slices.
 func (c Consumer) Next() *Consumer {
 	c.Revision, c.Moves, c.Without, c.Merged = 0, slices.Clip(c.Moves), slices.Clip(c.Without), slices.Clip(c.Merged)
-	c.Heard = nil // no copy knows better than a client
+	c.Awaits, c.Restored = nil, false // no copy knows better than a client
 	return &c
 }
 

@@ -33,9 +33,9 @@ func (t *Table) followed(upTo map[uint64]uint64) *Table {
 // Purged returns the table without any mention of a stream, whose ID a restored stream may get.
 func (t *Table) Purged(stream uint64) *Table {
 	next := t.followed(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
-		before, is := len(c.Without)+len(c.Heard), func(id uint64) bool { return id == stream }
-		c.Without, c.Heard = slices.DeleteFunc(slices.Clone(c.Without), is), slices.DeleteFunc(slices.Clone(c.Heard), is)
-		return len(c.Without)+len(c.Heard) < before
+		before, is := len(c.Without)+len(c.Awaits), func(id uint64) bool { return id == stream }
+		c.Without, c.Awaits = slices.DeleteFunc(slices.Clone(c.Without), is), slices.DeleteFunc(slices.Clone(c.Awaits), is)
+		return len(c.Without)+len(c.Awaits) < before
 	})
 	next.Unsurveyed = maps.Clone(t.Unsurveyed)
 	delete(next.Unsurveyed, stream)

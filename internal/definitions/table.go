@@ -138,7 +138,7 @@ func sizeOf(named []*Consumer) (bytes int) {
 	const fixed, number, move = 200, 12, 100
 	for _, c := range named {
 		bytes += fixed + len(c.Name) + quotedSize(c.Config.DeadLetter) + quotedSize(c.Differed)
-		bytes += number * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Heard))
+		bytes += number * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits))
 		for _, f := range slices.Concat(c.Config.Filters, c.Added) {
 			bytes += quotedSize(f)
 		}

@@ -86,7 +86,7 @@ func (a *Partition) stepLocked(name string) step {
 	case c.Binding == s.binding():
 		s.need = nothing
 	case a.localLocked(c):
-	case c.Definition == 0 && !s.owns && s.to.Yields(&c.Config, st.ForConsumers()):
+	case c.Definition == 0 && s.to.Yields(&c.Config, st.ForConsumers(), s.owns):
 		s.need = importing
 	case !s.owns:
 		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)

@@ -223,3 +223,20 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 		return got.Floor == 5 && slices.Equal(got.Config.Filters, []string{"a.>"})
 	})
 }
+
+// The backup of stream b is older than the filter of the consumer.
+func TestRestoreChangesNoConsumerInUse(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	restoring(t, n, "a", Positions("*.>"))()
+	ctx, c := goClient(t, n)
+	member, err := c.Consumer(ctx, "w", "*.>")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer member.Close()
+	restoring(t, n, "b", Positions("b.y"))()
+	if got := n.Catalog.State().Consumers.Named("w"); len(got) != 1 || !slices.Equal(got[0].Config.Filters, []string{"*.>"}) {
+		t.Errorf("%d consumers, the first is %+v", len(got), got[0])
+	}
+}

@@ -73,7 +73,7 @@ func startsOver(state *cluster.State, st *cluster.Stream, one *saved.Consumer) b
 	}
 	stream := st.ForConsumers()
 	c := state.Consumers.Reading(one.Name, stream)
-	return c != nil && !c.Yields(&one.Config, stream) && !c.Continues(&one.Config, stream)
+	return c != nil && !c.Yields(&one.Config, stream, false) && !c.Continues(&one.Config, stream)
 }
 
 // RestoreConsumer adds a consumer from a backup to a partition.

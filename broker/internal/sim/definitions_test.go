@@ -367,3 +367,19 @@ func TestCopiesThatReturnAfterTheImport(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// Stream b is down during the import. Its copy has other filters, so it may belong to another application.
+func TestOtherCopyReturnsAfterTheImport(t *testing.T) {
+	b := newBilling(newUpgradedCluster(t, 3))
+	b.put("a.x1")
+	b.drains("*.x", "a.x1")
+	b.put("b.y1")
+	b.drains("b.y", "b.y1")
+	b.put("b.y2")
+	b.whileDown(func() {
+		b.is(b.leaderOfCatalog().node().Catalog.Upgrade(b.soon()), nil)
+		b.until("the import of a", func() bool { return b.leadersCatalog().Consumers.Named("billing") != nil })
+	})
+	b.hasFilters("*.x", "b.y")
+	b.lags(1)
+}

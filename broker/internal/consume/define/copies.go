@@ -22,28 +22,30 @@ type streamCopies struct {
 }
 
 // fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
-// share a consumer. Other streams get their own, because they may belong to other applications. heard are the
-// streams whose copies are known. The result includes earlier consumers that lose a stream.
-func fromCopies(state *cluster.State, name string, all []streamCopies, heard []*cluster.Stream) (made []*definitions.Consumer) {
+// share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
+// streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
+func fromCopies(state *cluster.State, name string, all []streamCopies, unheard []*cluster.Stream) (made []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
 	for _, one := range all {
 		config := commonFilters(one.views)
 		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return definitions.SameRecords(&c.Config, &config) })
 		if i < 0 {
-			i, made = len(made), append(made, &definitions.Consumer{Name: name, Config: config})
+			i, made = len(made), append(made, &definitions.Consumer{Name: name, Config: config, Restored: true})
 		}
 		c := made[i]
 		owners[one.stream.ID], views[c] = c, append(views[c], one.views...)
+		used := func(v *consume.View) bool { return v.Live || v.Definition != 0 }
+		c.Restored = c.Restored && !state.Consumers.Unsurveyed[one.stream.ID] && !slices.ContainsFunc(one.views, used)
 		if since := earliestSince(one.views); since != 0 && len(one.views) < len(one.stream.Partitions) {
 			addMove(c, definitions.Begin, []*cluster.Stream{one.stream}, wire.Start{From: wire.FromTime, Value: uint64(since)})
 		}
 	}
 	for _, c := range made {
 		takeSettings(c, views[c])
-		for _, st := range heard {
+		for _, st := range unheard {
 			if c.Reads(st.ForConsumers()) {
-				c.Heard = append(c.Heard, st.ID)
+				c.Awaits = append(c.Awaits, st.ID)
 			}
 		}
 	}
@@ -62,7 +64,7 @@ func divide(state *cluster.State, made []*definitions.Consumer, owners map[uint6
 		for _, st := range where(streams, func(st *cluster.Stream) bool { return old.Reads(st.ForConsumers()) }) {
 			loses, owners[st.ID] = loses || owners[st.ID] != nil, cmp.Or(owners[st.ID], next)
 		}
-		if next.Heard = old.Heard; loses {
+		if next.Awaits, next.Restored = old.Awaits, old.Restored; loses {
 			made = append(made, next)
 		}
 	}
@@ -98,7 +100,7 @@ func narrowStale(all []*definitions.Consumer, streams []*cluster.Stream, owners 
 				stale = stale || definitions.Overlap(c.Config.Filters, owner.Config.Filters)
 			}
 		}
-		if stale && len(c.Heard) > 0 {
+		if unused := c.ID == 0 || c.Restored; stale && unused {
 			narrowed[c] = within(c.Config.Filters, own)
 		}
 	}

@@ -48,7 +48,7 @@ func TestFromCopies(t *testing.T) {
 			copies = append(copies, streamCopies{state.Streams[2], x.b})
 		}
 		got := ""
-		for _, c := range fromCopies(state, "workers", copies, []*cluster.Stream{state.Streams[1], state.Streams[2]}) {
+		for _, c := range fromCopies(state, "workers", copies, nil) {
 			got += fmt.Sprintf("%v %d %q %v", c.Config.Filters, c.Config.MaxDeliveries, c.Config.DeadLetter, c.Config.Expire)
 			for _, m := range c.Moves {
 				got += fmt.Sprintf(" %s %d", m.Kind, m.Start.Value)

@@ -80,7 +80,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
 		return nil, refuse.WouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
-		return nil, nil
+		return x.confirmRestored(), nil
 	}
 	c := &change{Edit: x.state.Consumers.Edit(x.q.Consumer, x.next), streams: streamsOf(x.state, append(x.old, x.next)...)}
 	if err := x.who.CheckShare(c.Name, c.streams...); err != nil {
@@ -103,6 +103,18 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 		c.streams = nil
 	}
 	return c, nil
+}
+
+// confirmRestored returns the change that notes the first use of a restored consumer, or nil. No later restore can then
+// take it for a stale copy.
+func (x *declaration) confirmRestored() *change {
+	old := x.old[0]
+	if !old.Restored {
+		return nil
+	}
+	x.next = old.Next()
+	x.next.Awaits = old.Awaits
+	return &change{Edit: x.state.Consumers.Edit(old.Name, x.next)}
 }
 
 // find sets x.old. Consumers with one name are different ones as long as they read different streams.

@@ -99,13 +99,15 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			copies[name] = append(copies[name], streamCopies{st, views})
 		}
 	}
-	heard := where(state.Living(), func(st *cluster.Stream) bool { return len(s.in(st)) > 0 })
+	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *cluster.Stream) bool {
+		return len(s.in(st)) == 0
+	})
 	names, imports := slices.Sorted(maps.Keys(copies)), state.Consumers.Imports
 	for len(names) > 0 || len(surveyed) > 0 {
 		imports++
 		c := definitions.Change{Import: imports}
 		for ; len(names) > 0 && len(c.Edits) < editsAtOnce; names = names[1:] {
-			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]], heard)...))
+			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]], unheard)...))
 		}
 		if len(names) == 0 {
 			c.Surveyed, surveyed = surveyed, nil

@@ -140,7 +140,7 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	next := settings.Merged(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
 	changes := q.Join == wire.JoinDeclare && settings.Differences(&c.Config, &next) != ""
-	if !same || changes || len(c.Without) > 0 {
+	if !same || changes || len(c.Without) > 0 || c.Restored {
 		return nil, nil
 	}
 	return c, nil

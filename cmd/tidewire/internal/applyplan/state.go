@@ -124,7 +124,7 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 		return "no exported stream captures its filter"
 	case c.Kafka:
 		return "it is a Kafka group"
-	case len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
+	case !InCatalog(c) && len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
 		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
