@@ -115,8 +115,9 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 	for _, old := range t.Named(e.Name) {
 		switch {
 		case slices.Contains(e.Delete, old.ID):
-			if t.Last++; old.Config.Expire != 0 && !expires {
-				t.Removed = append(slices.Clone(t.Removed[max(0, len(t.Removed)+1-mostRemoved):]), old.ID)
+			if t.Last++; !expires { // also without an expiry, because a member may know one from an earlier revision
+				all := slices.Concat(t.Removed, old.Merged, []uint64{old.ID})
+				t.Removed = all[max(0, len(all)-mostRemoved):]
 			}
 		case !slices.ContainsFunc(named, func(c *Consumer) bool { return c.Owns(old.ID) }):
 			named = append(named, old)

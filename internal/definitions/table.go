@@ -27,7 +27,7 @@ type shard map[string][]*Consumer
 type History struct {
 	Last    uint64   `json:"last"`              // the number of the last change
 	Skipped []uint64 `json:"skipped,omitempty"` // after each of these numbers, the catalog may have lost changes
-	Removed []uint64 `json:"removed,omitempty"` // the last consumers with an expiry that a client has deleted
+	Removed []uint64 `json:"removed,omitempty"` // the last consumers that a client has deleted
 
 	// Before format 21, and in backups, each partition has its own copy of a consumer.
 	Imports    uint64          `json:"imports,omitempty"`    // how many changes have imported copies

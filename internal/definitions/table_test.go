@@ -78,6 +78,19 @@ func TestOneConsumerOfANameReadsAStream(t *testing.T) {
 	}
 }
 
+// A member that was disconnected still knows an expiry, which the consumer has lost since.
+func TestRemovedIsNotExpiredForAnOldMember(t *testing.T) {
+	table := apply(t, new(Table), edits(new(Table).Edit("n", reading("a.x"))))
+	next := table.Named("n")[0].Next()
+	next.Config.Expire = 0
+	table = apply(t, table, edits(table.Edit("n", next)))
+	e := table.Edit("n")
+	e.Delete = []uint64{next.ID}
+	if table = apply(t, table, edits(e)); table.Expired(next.ID, time.Hour) {
+		t.Error("the member would create the consumer again")
+	}
+}
+
 func TestDeletedIsNeitherUnknownNorLost(t *testing.T) {
 	table := apply(t, new(Table), edits(new(Table).Edit("n", reading("a.x"), reading("b.x"), reading("c"))))
 	for id, expires := range []bool{true, false} {
