@@ -234,7 +234,7 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
 	c.part, c.turn, p.dropped = p, p.turn, 0
-	if p.unconfirmed > p.next { // the application gets those records again
+	if p.unconfirmed > p.next && !c.m.closing { // the application gets those records again, and Close commits them then
 		p.unconfirmed = 0
 	}
 	c.next.Store(p.next)

@@ -47,6 +47,7 @@ type member struct {
 	crashed     func() // is called before the member leaves during a panic; nil: nothing to do
 
 	leaving  sync.Once
+	closing  bool // confirmAll has begun; mu guards it
 	leaveErr error
 
 	mu      sync.Mutex // taken before conn.mu

@@ -67,6 +67,7 @@ func (m *member) leave(ctx context.Context, why error) error {
 // processed the records since.
 func (m *member) confirmAll(ctx context.Context) error {
 	m.mu.Lock()
+	m.closing = true
 	m.flushLocked()
 	m.mu.Unlock()
 	busy := m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || m.err == nil && p.kind.resends() })

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -46,5 +47,41 @@ func TestLagAfterAddedFilter(t *testing.T) {
 		if after := must(a.ConsumerLag(w.ctx, name)).Records; before != 0 || after != want {
 			t.Errorf("the lag of %s changes from %d to %d, want from 0 to %d", name, before, after, want)
 		}
+	}
+}
+
+// While Close waits for the node of b, the member learns that it has lost its place in a, and its loop gets that record again.
+func TestCloseReportsALostCommit(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 1})
+	w.create(&adminv1.Stream{Name: "b", Replicas: 1})
+	c, got := w.connect(client.WithCloseTimeout(time.Minute)), 0
+	host, ofA, ofB := w.clients[len(w.clients)-1], w.leader("a"), w.leader("b")
+	member := must(c.Consumer(w.ctx, "g", "a", client.MoreFilters("b")))
+	go member.Each(w.ctx, func(client.Record) error {
+		if got++; got > 2 {
+			<-w.ctx.Done()
+		}
+		return nil
+	})
+	must(c.Publish(w.ctx, client.Message{Subject: "a"}))
+	must(c.Publish(w.ctx, client.Message{Subject: "b"}))
+	w.catch("both records", time.Second, time.Millisecond, func() bool { return got == 2 })
+	ofB.kill()
+	w.net.Cut(host.IP, ofA.ip)
+
+	other := must(w.connect().Consumer(w.ctx, "g", "a", client.MoreFilters("b"), client.ManualCommit()))
+	for range other.All(w.ctx) {
+		break
+	}
+	w.ok(other.Close(), "close")
+
+	closed := make(chan error)
+	go func() { closed <- member.Close() }()
+	w.net.Heal()
+	w.until("the redelivery", func() bool { return got == 3 })
+	w.heal()
+	if err := <-closed; !errors.Is(err, client.ErrUnknownOutcome) {
+		t.Errorf("Close: %v, but the record of a is not committed", err)
 	}
 }
