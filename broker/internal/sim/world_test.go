@@ -107,8 +107,9 @@ func (w *world) heal() {
 
 // say tells the story of a run.
 func (w *world) say(format string, args ...any) {
+	text := fmt.Sprintf(format, args...) // in every run: the first formatting of a message fills caches that the nodes use too
 	if *printStory {
-		unnoticed(func() { fmt.Printf("%10.4f %s\n", time.Since(w.began).Seconds(), fmt.Sprintf(format, args...)) })
+		unnoticed(func() { fmt.Printf("%10.4f %s\n", time.Since(w.began).Seconds(), text) })
 	}
 }
 
