@@ -91,7 +91,7 @@ func (g *group) checkFiltersLocked() {
 
 // endLocked ends all members of the group with err.
 func (g *group) endLocked(err error) {
-	g.partition.noteTakeoverLocked()
+	g.partition.takeover = time.Now()
 	members := g.members
 	g.members, g.owner = nil, nil
 	for _, m := range members {

@@ -47,8 +47,8 @@ type Partition struct {
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
-	takeover takeover
-	rosters  []*group // their rosters have changed since the last entry
+	takeover time.Time // when workers last had to join again without their fault
+	rosters  []*group  // their rosters have changed since the last entry
 
 	committing bool // a member in settling has committed or acked
 
@@ -104,7 +104,7 @@ func (a *Partition) Lead(leads bool) {
 	a.Legacy.LeaderChanged()
 	if leads {
 		a.earlier = holdersOf(&a.state)
-		a.noteTakeoverLocked()
+		a.takeover = time.Now()
 	} else {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
 	}

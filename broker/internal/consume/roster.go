@@ -2,7 +2,6 @@ package consume
 
 import (
 	"maps"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -22,23 +21,10 @@ const (
 	returnWithin = time.Minute
 )
 
-// takeover is the last time at which workers had to join again without their fault.
-type takeover struct {
-	at   time.Time
-	high uint64 // they hold no record from this offset on
-}
-
-func (a *Partition) noteTakeoverLocked() {
-	if a.takeover = (takeover{time.Now(), math.MaxUint64}); a.open {
-		a.takeover.high = a.part.High()
-	}
-}
-
 // roster is the workers of a queue that may hold records.
 type roster struct {
 	listed   map[uint64]bool // their tickets; nil until the stored ones are read
 	absent   map[uint64]bool // those of them that have not claimed their records
-	high     uint64          // the absent ones hold no record from this offset on
 	claiming []*Member       // wait for the answer to their claims
 	changed  bool            // the group stands in Partition.rosters
 }
@@ -59,7 +45,7 @@ type withheldFrames struct {
 // loadRosterLocked reads the roster, and admits the workers that have joined so far. The state must have all commands.
 func (g *group) loadRosterLocked() {
 	a, r := g.partition, &g.roster
-	r.listed, r.high = make(map[uint64]bool), min(a.takeover.high, a.part.High())
+	r.listed = make(map[uint64]bool)
 	for _, ticket := range g.consumer.Roster() {
 		r.listed[ticket] = true
 	}
@@ -68,7 +54,7 @@ func (g *group) loadRosterLocked() {
 		g.admitLocked(m)
 	}
 	if len(r.absent) > 0 {
-		time.AfterFunc(min(returnTime, returnWithin-time.Since(a.takeover.at)), g.giveUpAbsent)
+		time.AfterFunc(min(returnTime, returnWithin-time.Since(a.takeover)), g.giveUpAbsent)
 	}
 }
 
@@ -87,9 +73,9 @@ func (g *group) giveUpAbsent() {
 }
 
 // awaitsWorkersLocked reports whether the queue must deliver nothing, because it does not know yet what workers hold.
+// That is so even if all records look done: the queue passes a job that still runs if its record is gone.
 func (g *group) awaitsWorkersLocked() bool {
-	r := &g.roster
-	return len(r.claiming) > 0 || len(r.absent) > 0 && g.consumer.Floor < r.high
+	return len(g.roster.claiming) > 0 || len(g.roster.absent) > 0
 }
 
 // admitLocked checks the ticket of a worker that has joined. If it is not valid, the worker has lost its records.
@@ -141,8 +127,7 @@ func (g *group) leaveQueueLocked(m *Member, lost bool) {
 	r.claiming = slices.DeleteFunc(r.claiming, func(other *Member) bool { return other == m })
 	returns := lost && m.listing.stored && a.consumers.Draining.Load()
 	if returns {
-		r.absent[m.listing.ticket], r.high = true, math.MaxUint64
-		a.noteTakeoverLocked()
+		r.absent[m.listing.ticket], a.takeover = true, time.Now()
 	} else {
 		g.unlistLocked(m.listing.ticket)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -50,6 +51,18 @@ func (w *jobWorld) changeLeader() {
 		return w.leader("jobs") != from || n.Placer.TransferGroup(w.ctx, group, to.Self) == nil
 	})
 	w.leader("jobs")
+}
+
+// state returns what the leader says about the queue.
+func (w *jobWorld) state() (s api.ConsumerState) {
+	w.until("the state of the queue", func() bool {
+		found, _ := w.leader("jobs").node().Consumers.Routine(w.ctx)
+		if len(found) == 1 {
+			s = found[0]
+		}
+		return len(found) == 1
+	})
+	return s
 }
 
 type jobWorker struct {
@@ -218,15 +231,24 @@ func TestJobsWaitOnlyForAbsentWorkers(t *testing.T) {
 	b.gets("a2/1", time.Second)[0].Ack()
 }
 
-func TestJobsDoNotWaitIfAllAreDone(t *testing.T) {
+// The queue has passed the running job, whose record has expired, so it looks as if all were done.
+func TestJobsWaitForAWorkerIfAllLookDone(t *testing.T) {
 	w := newJobWorld(newCluster(t, 3))
 	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
-	w.add("a1")
-	a.gets("a1/1", time.Second)[0].Ack()
-	a.flushes(nil)
+	must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs", Key: []byte("a"), Value: []byte("a1"), TTL: time.Second}))
+	job := a.gets("a1/1", time.Second)[0]
+	b.gets("", 2*time.Second)
+	w.changeLeader()
+	w.add("b1")
+	b.gets("b1/1", time.Second)[0].Ack()
+	w.until("the queue to pass a1", func() bool { return w.state().Floor == 2 })
 	a.cut()
 	w.changeLeader()
 	w.add("a2")
+	b.gets("", 2*time.Second)
+	w.heal()
+	b.gets("", time.Minute)
+	job.Ack()
 	b.gets("a2/1", time.Second)
 }
 
@@ -239,9 +261,10 @@ func TestJobsKeepTheirKeysWithoutRecords(t *testing.T) {
 		must(w.producer.Publish(w.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(key + "1"), TTL: 5 * time.Second}))
 	}
 	jobs := a.gets("a1/1 b1/1 c1/1 d1/1", time.Second)
-	w.add("a2 b2 c2 d2 e1")
-	time.Sleep(10 * time.Second)
+	w.add("a2 b2 c2 d2")
+	b.gets("", 10*time.Second)
 	w.changeLeader()
+	w.add("e1")
 	b.gets("e1/1", time.Second)[0].Ack()
 	w.changeLeader()
 	b.gets("", 10*time.Second)
@@ -266,8 +289,8 @@ func TestJobsAreNotLostWhileTheyRun(t *testing.T) {
 	a, b := w.worker(client.OnDemand()), w.worker(client.OnDemand())
 	lost := func(want uint64) {
 		t.Helper()
-		if found, _ := w.leader("jobs").node().Consumers.Routine(w.ctx); len(found) != 1 || found[0].Lost != want {
-			t.Fatalf("want a queue that has lost %d records: %+v", want, found)
+		if s := w.state(); s.Lost != want {
+			t.Fatalf("want a queue that has lost %d records: %+v", want, s)
 		}
 	}
 	w.add("a1 b1 b2 c1")
@@ -277,18 +300,18 @@ func TestJobsAreNotLostWhileTheyRun(t *testing.T) {
 	w.ok(w.leader("jobs").replica(w.leader("jobs").node().Catalog.State().Stream("jobs").ID, 0).Raft.DeleteBelow(4), "delete")
 	b.cut()
 	w.changeLeader()
-	time.Sleep(time.Second)
+	w.until("the return of a", func() bool { return len(w.state().Members) == 1 })
 	w.heal()
-	time.Sleep(10 * time.Second)
+	w.until("the claims", func() bool { return w.state().InFlight == 4 })
 	lost(1)
 	w.changeLeader()
 	for _, d := range append(ofB, ofA[1]) {
 		d.Ack()
 	}
 	b.flushes(nil)
-	time.Sleep(time.Second)
-	if found, _ := w.leader("jobs").node().Consumers.Routine(w.ctx); found[0].InFlight != 1 {
-		t.Errorf("a1 must still run: %+v", found)
+	a.flushes(nil)
+	if s := w.state(); s.InFlight != 1 {
+		t.Errorf("a1 must still run: %+v", s)
 	}
 	ofA[0].Ack()
 	a.flushes(nil)
