@@ -74,8 +74,9 @@ func (*adapter) DeclareConsumer(context.Context, []*cluster.Stream, *wire.Consum
 	return errNoDeclare
 }
 
-func (a *adapter) ConsumerPage(ctx context.Context, _ api.ConsumerRange) (page api.ConsumerPage) {
-	page.States, page.Silent = a.cfg.Consumers.Consumers(ctx, "")
+func (a *adapter) ConsumerPage(ctx context.Context, r api.ConsumerRange) (page api.ConsumerPage) {
+	page.States, page.Silent = a.cfg.Consumers.Consumers(ctx, r.Name)
+	page.Catalog = a.State()
 	return page
 }
 

@@ -1,14 +1,18 @@
 package api
 
+import "github.com/tidewire/tidewire/cluster"
+
 // ConsumerRange chooses consumers for a page of a list. The zero value chooses all.
 type ConsumerRange struct {
 	Stream uint64 `json:",omitempty"` // 0: all streams
+	Name   string `json:"-"`          // empty: all names
 	After  string `json:",omitempty"` // only later names
 	Most   int    `json:",omitempty"` // a node may stop after this number of names; 0: no limit
 }
 
 // ConsumerPage has all states of a ConsumerRange up to the name Through. It may also have some states outside of that.
 type ConsumerPage struct {
+	Catalog *cluster.State // no state contradicts it
 	States  []ConsumerState
 	Silent  []SilentPartition
 	Through string              // empty: up to the last name

@@ -154,7 +154,7 @@ func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConf
 		if _, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false); err != nil {
 			t.Fatal(err)
 		}
-		Eventually(t, "the catalog has the consumer", func() bool { return stateOf(n, st.ID, "w").Defined })
+		Eventually(t, "the catalog has the consumer", func() bool { return stateOf(n, st.ID, "w").Definition != 0 })
 		return stateOf(n, st.ID, "w")
 	}
 }

@@ -60,7 +60,8 @@ type State struct {
 	Committed bool `json:",omitempty"` // see consumers.Consumer
 	Unwatched bool `json:",omitempty"` // see idle.go
 	Kafka     bool `json:",omitempty"` // only Kafka clients use it
-	Defined   bool `json:",omitempty"` // by the catalog
+
+	Definition uint64 `json:",omitempty"` // the ID of the consumer in the catalog; 0: only its partitions know it
 
 	// These are only in the answer to Settings; see package legacy.
 	Since     int64 `json:",omitempty"` // for the other partitions of the stream
@@ -234,7 +235,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)
 		}
-		s.Kafka, s.Defined = a.ofKafkaLocked(c), c.Definition != 0
+		s.Kafka, s.Definition = a.ofKafkaLocked(c), c.Definition
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
@@ -297,12 +298,23 @@ type answers struct {
 	through  string          // see api.ConsumerPage
 }
 
-// described returns the states with the members of Kafka groups.
+// described returns the states with the members of Kafka groups. A deposed leader may have answered besides the new one, so
+// it keeps only the state that has got further.
 func (a *answers) described() (all []api.ConsumerState) {
-	all = slices.Grow(all, len(a.states))
+	type place struct {
+		replica.Key
+		name string
+	}
+	all, index := slices.Grow(all, len(a.states)), make(map[place]int, len(a.states))
 	for i := range a.states {
-		all = append(all, a.states[i].ConsumerState)
-		all[i].Readers = a.states[i].Unwatched
+		s := a.states[i].ConsumerState
+		s.Readers = a.states[i].Unwatched
+		at := place{replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, s.Name}
+		if j, twice := index[at]; !twice {
+			index[at], all = len(all), append(all, s)
+		} else if cmp.Or(cmp.Compare(s.High, all[j].High), cmp.Compare(s.Floor, all[j].Floor)) > 0 {
+			all[j] = s
+		}
 	}
 	addReaders(all, a.readers)
 	return all
@@ -358,8 +370,8 @@ func (cs *Consumers) AskSettings(ctx context.Context, name string, enough func(a
 
 // Consumers implements admin.Consumers.
 func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.ConsumerState, []api.SilentPartition) {
-	got, silent := cs.askPatiently(ctx, consumersRequest{Name: name}, cs.Catalog.State().Living())
-	return got.described(), silent
+	page := cs.Page(ctx, api.ConsumerRange{Name: name})
+	return page.States, page.Silent
 }
 
 // askPatiently asks all nodes. If all nodes answer and none leads a partition, that partition is usually new or

@@ -39,7 +39,7 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		for _, c := range a.namedLocked(name) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
 				done[k] = true
-				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, Defined: c.Definition != 0,
+				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, Definition: c.Definition,
 					ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config}})
 			}
 		}

@@ -80,7 +80,7 @@ func (a *Partition) inheritNow() error {
 	st := a.part.Stream()
 	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
 	if a.consumers.Catalog.State().Consumers != nil {
-		found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Defined || a.Has(s.Name) })
+		found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.Has(s.Name) })
 	}
 	if err != nil || len(found) == 0 {
 		return err

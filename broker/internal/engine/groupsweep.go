@@ -129,7 +129,7 @@ func byName(found []consume.State) map[string]storedName {
 			n.kafka = append(n.kafka, s.Stream.ID)
 		}
 		n.used = n.used || !s.Kafka || s.Stream.Restoring
-		n.wide = n.wide || !s.Defined && !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
+		n.wide = n.wide || s.Definition == 0 && !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
 		names[s.Name] = n
 	}
 	return names

@@ -68,7 +68,7 @@ func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, le
 			leads = append(leads, p.Group)
 		}
 		for _, s := range consume.Of(p).States("") {
-			if s.Defined { // existing counts it
+			if s.Definition != 0 { // existing counts it
 				continue
 			}
 			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) { // a filter can be wider than the stream

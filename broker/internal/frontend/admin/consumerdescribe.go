@@ -54,8 +54,12 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		for _, m := range st.Members {
 			members[m] = struct{}{}
 		}
-		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(first, &st.Config)
-		c.Filters = withFilters(c.Filters, st.Config.Filters) // programs may have used the same name for different streams
+		config := &st.Config
+		if d := n.definedIn(st.Stream); d != nil { // the partition may have answered before or after a change
+			config = &d.Config
+		}
+		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(first, config)
+		c.Filters = withFilters(c.Filters, config.Filters) // programs may have used the same name for different streams
 		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
 		if !st.Counted {
 			lag.Records = st.Unfinished()

@@ -50,9 +50,9 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 		return nil, nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
 	}
 	unconfirmed := s.node.Confirm(ctx)
-	n = &named{name: name}
-	n.states, n.silent = all.Consumers(ctx, name)
-	catalog, may := s.node.State(), s.rightsOf(calls.Caller(ctx))
+	page := s.node.ConsumerPage(ctx, api.ConsumerRange{Name: name})
+	n = &named{name: name, states: page.States, silent: page.Silent}
+	catalog, may := page.Catalog, s.rightsOf(calls.Caller(ctx))
 	if defined := catalog.Consumers != nil && catalog.Consumers.Named(name) != nil; n.empty() && !defined {
 		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}

@@ -68,11 +68,11 @@ func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.Consumer
 	out, inPage := l.out, func(name string) bool { return asked.HasName(name, page.Through) }
 	l.silent = append(l.silent, page.Silent...)
 	found := slices.DeleteFunc(page.States, func(c api.ConsumerState) bool { return !inPage(c.Name) || !l.wants(c.Stream) || !v.sees(c.Stream) })
-	for name, states := range byName(v.catalog, found, inPage) {
+	for name, states := range byName(page.Catalog, found, inPage) {
 		n := &named{name: name, silent: page.Silent}
-		n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook)
+		n.defined, n.states = usable(page.Catalog, name, states, v.mayList, toLook)
 		if out.Withheld = out.Withheld || len(n.states) < len(states); l.request.Stream != "" {
-			n.defined = n.in(v.catalog.Stream(l.request.Stream)).defined
+			n.defined = n.in(page.Catalog.Stream(l.request.Stream)).defined
 		}
 		if n.empty() {
 			continue
