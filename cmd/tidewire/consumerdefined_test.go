@@ -45,6 +45,22 @@ func TestConsumerWithoutAStream(t *testing.T) {
 	p.says("consumer show billing --json", `"position": 2`)
 }
 
+func TestOneOfTwoNamesakesIsPaused(t *testing.T) {
+	t.Parallel()
+	p := &patient{shell: newCLI(t, clitest.StartNode(t, t.TempDir(), true))}
+	for _, name := range []string{"a", "b"} {
+		p.do("stream create "+name, "pub "+name+" 1")
+		sure(p.connect().Consumer(t.Context(), "billing", name))
+	}
+	p.do("consumer pause billing --stream a")
+	p.says("consumer show billing", "reads a from a, paused", "reads b from b\n")
+	if list := p.ok("consumer", "ls"); strings.Contains(list, "paused") {
+		t.Errorf("one of the two gets records:\n%s", list)
+	}
+	p.do("consumer pause billing --stream b")
+	p.says("consumer ls", "(paused)")
+}
+
 func TestConsumerWhosePartitionsAreDown(t *testing.T) {
 	t.Parallel()
 	p := &patient{shell: newCLI(t, nil)}

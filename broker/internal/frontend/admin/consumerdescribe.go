@@ -118,6 +118,9 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			c.PartitionStates = append(c.PartitionStates, one)
 		}
 	}
+	if slices.ContainsFunc(c.SameName, func(one *adminv1.Consumer) bool { return one.PausedUntil == nil && len(one.Streams) > 0 }) {
+		c.PausedUntil = nil // some members get records
+	}
 	slices.Sort(c.Streams)
 	c.Members, c.Streams = slices.Sorted(maps.Keys(members)), slices.Compact(c.Streams)
 	return c

@@ -73,6 +73,7 @@ type namesakeJSON struct {
 	Kind    string   `json:"kind" doc:"positions for a consumer group, or queue"`
 	Filters []string `json:"filters" doc:"the subjects that it gets"`
 	Streams []string `json:"streams" doc:"the streams that it reads"`
+	Paused  bool     `json:"paused,omitempty" doc:"no member gets records"`
 }
 
 func (n *namesakeJSON) row() []string {
@@ -82,6 +83,9 @@ func (n *namesakeJSON) row() []string {
 	}
 	if len(n.Streams) > 0 {
 		from = " from " + prose.SomeNames(n.Streams)
+	}
+	if n.Paused {
+		from += ", paused"
 	}
 	return []string{id, kindText(n.Kind) + ", reads " + strings.Join(n.Filters, " ") + from}
 }
@@ -189,7 +193,8 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	out.Paused, out.PausedUntil = c.PausedUntil != nil, pauseEnd(c.PausedUntil)
 	out.NoStream, out.silent, out.ImportNote = diagnose.ReadsNoStream(c), diagnose.AllSilent(c), c.ImportNote
 	for _, one := range c.SameName {
-		out.SameName = append(out.SameName, namesakeJSON{one.Id, one.Kind, append([]string{}, one.Filters...), append([]string{}, one.Streams...)})
+		out.SameName = append(out.SameName, namesakeJSON{one.Id, one.Kind, append([]string{}, one.Filters...), append([]string{}, one.Streams...),
+			one.PausedUntil != nil})
 	}
 	if c.NextDue != nil {
 		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
