@@ -17,8 +17,8 @@ const (
 	MaxBytes     = 32 << 20
 )
 
-// mostRemoved bounds History.Removed. A member of an earlier one takes its consumer for expired.
-const mostRemoved = 1024
+// mostRemovals bounds History.Removals. After an earlier one, a member takes its consumer for expired.
+const mostRemovals = 1024
 
 // ErrConflict means that another change came first. The caller plans its own again.
 var ErrConflict = errors.New("the consumer was changed at the same time")
@@ -112,18 +112,18 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		}
 		named = append(named, &c)
 	}
+	removed := false
 	for _, old := range t.Named(e.Name) {
 		switch {
 		case slices.Contains(e.Delete, old.ID):
-			if t.Last++; !expires { // also without an expiry, because a member may know one from an earlier revision
-				all := slices.Concat(t.Removed, old.Merged, []uint64{old.ID})
-				t.Removed = all[max(0, len(all)-mostRemoved):]
-			}
+			t.Last, removed = t.Last+1, !expires
 		case !slices.ContainsFunc(named, func(c *Consumer) bool { return c.Owns(old.ID) }):
 			named = append(named, old)
 		}
 	}
-	slices.SortFunc(named, byID)
+	if slices.SortFunc(named, byID); removed {
+		t.noteRemoval(e.Name, named)
+	}
 	if t.put(base, e.Name, named); len(named) < 2 {
 		return nil
 	}
@@ -133,6 +133,16 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		}
 	}
 	return nil
+}
+
+// noteRemoval notes a removal also if the consumer has no expiry, because a member may know one from an earlier revision.
+func (t *Table) noteRemoval(name string, spared []*Consumer) {
+	r := Removal{Name: name, Number: t.Last}
+	for _, c := range spared {
+		r.Spared = append(append(r.Spared, c.ID), c.Merged...)
+	}
+	all := append(slices.DeleteFunc(slices.Clone(t.Removals), func(r Removal) bool { return r.Name == name }), r)
+	t.Removals = all[max(0, len(all)-mostRemovals):]
 }
 
 // ErrCollision returns the error for filters that reach the stream of another consumer with the same name.

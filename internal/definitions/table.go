@@ -27,13 +27,21 @@ type shard map[string][]*Consumer
 type History struct {
 	Last    uint64   `json:"last"`              // the number of the last change
 	Skipped []uint64 `json:"skipped,omitempty"` // after each of these numbers, the catalog may have lost changes
-	Removed []uint64 `json:"removed,omitempty"` // the last consumers that a client has deleted
+
+	Removals []Removal `json:"removals,omitempty"` // the last ones, at most one for each name
 
 	// Before format 21, and in backups, each partition has its own copy of a consumer.
 	Imports    uint64          `json:"imports,omitempty"`    // how many changes have imported copies
 	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not told
 	// Imported says which consumer the copies have become, by stream and name, until all partitions have stored that.
 	Imported map[uint64]map[string]uint64 `json:"imported,omitempty"`
+}
+
+// Removal says that a client has removed a consumer. That also ends the members of the expired consumers before it.
+type Removal struct {
+	Name   string   `json:"name"`
+	Number uint64   `json:"number"`           // of the change
+	Spared []uint64 `json:"spared,omitempty"` // the other consumers that had the name then
 }
 
 // skipMargin is more changes than a catalog can have lost.
@@ -50,8 +58,10 @@ func (t *Table) Deleted(name string, id uint64) bool {
 }
 
 // Expired reports whether a deleted consumer with this expiry has expired. Otherwise a client has removed it.
-func (t *Table) Expired(id uint64, expiry time.Duration) bool {
-	return expiry != 0 && !slices.Contains(t.Removed, id)
+func (t *Table) Expired(name string, id uint64, expiry time.Duration) bool {
+	return expiry != 0 && !slices.ContainsFunc(t.Removals, func(r Removal) bool {
+		return r.Name == name && id < r.Number && !slices.Contains(r.Spared, id)
+	})
 }
 
 // Named returns the consumers with a name. The caller must not change the slice.

@@ -86,8 +86,31 @@ func TestRemovedIsNotExpiredForAnOldMember(t *testing.T) {
 	table = apply(t, table, edits(table.Edit("n", next)))
 	e := table.Edit("n")
 	e.Delete = []uint64{next.ID}
-	if table = apply(t, table, edits(e)); table.Expired(next.ID, time.Hour) {
+	if table = apply(t, table, edits(e)); table.Expired("n", next.ID, time.Hour) {
 		t.Error("the member would create the consumer again")
+	}
+}
+
+// A member of the first consumer returns after the second one, which took its place, was removed.
+func TestRemovalEndsTheMembersOfAnExpiredConsumer(t *testing.T) {
+	table := apply(t, new(Table), edits(new(Table).Edit("n", reading("a"), reading("other"))))
+	first, other := table.Named("n")[0].ID, table.Named("n")[1].ID
+	end := func(id uint64, expires bool) {
+		e := table.Edit("n")
+		e.Delete = []uint64{id}
+		table = apply(t, table, &Change{Edits: []Edit{e}, Expires: expires})
+	}
+	end(first, true)
+	table = apply(t, table, edits(table.Edit("n", reading("a"))))
+	end(table.Last, false)
+	end(other, true)
+	table = apply(t, table, edits(table.Edit("n", reading("a"))))
+	third := table.Last
+	end(third, true)
+	for id, want := range map[uint64]bool{first: false, other: true, third: true} {
+		if table.Expired("n", id, time.Hour) != want {
+			t.Errorf("consumer %d: want expired %t", id, want)
+		}
 	}
 }
 
@@ -96,7 +119,7 @@ func TestDeletedIsNeitherUnknownNorLost(t *testing.T) {
 	for id, expires := range []bool{true, false} {
 		e := table.Edit("n")
 		e.Delete = []uint64{uint64(id + 1)}
-		if table = apply(t, table, &Change{Edits: []Edit{e}, Expires: expires}); table.Expired(e.Delete[0], time.Hour) != expires {
+		if table = apply(t, table, &Change{Edits: []Edit{e}, Expires: expires}); table.Expired("n", e.Delete[0], time.Hour) != expires {
 			t.Errorf("consumer %d: want expired %t", e.Delete[0], expires)
 		}
 	}

@@ -277,7 +277,7 @@ func (a *Partition) currentGroupLocked(name string) *group {
 // removedLocked reports whether a client has removed a consumer, so that its members must not create it again.
 func (a *Partition) removedLocked(was *consumers.Consumer) bool {
 	if table := a.follower.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
-		return !table.Expired(was.Definition, was.Config.Expire)
+		return !table.Expired(was.Name, was.Definition, was.Config.Expire)
 	}
 	return a.state.Progress(was.Name) == nil
 }

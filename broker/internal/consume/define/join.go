@@ -114,7 +114,7 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	reading, own := table.Reading(q.Consumer, st.ForConsumers()), table.Owner(q.Consumer, q.ID)
 	c, running := cmp.Or(own, reading), q.Join == wire.JoinAgain || q.ID != 0
 	switch {
-	case table.Deleted(q.Consumer, q.ID) && !table.Expired(q.ID, q.Config.Expire),
+	case table.Deleted(q.Consumer, q.ID) && !table.Expired(q.Consumer, q.ID, q.Config.Expire),
 		c == nil && running && q.ID == 0 && q.Config.Expire == 0:
 		return nil, refuse.Removed(q.Consumer)
 	case c == nil:
