@@ -210,7 +210,7 @@ func TestBackupHasTheOffsetsOfARemovedFilter(t *testing.T) {
 	}
 }
 
-// The copy in stream a is stale: the application has narrowed its filter since.
+// The filter in stream a may be the older or the newer one, so no restore may narrow it.
 func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
@@ -218,10 +218,10 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	if b := restoring(t, n, "b", Positions("b.y"))(); b.Floor != 5 || b.Config.Filters[0] != "b.y" {
 		t.Errorf("b has %q at %d", b.Config.Filters, b.Floor)
 	}
-	Eventually(t, "a keeps its offset and only its subjects", func() bool {
-		got := stateOf(n, a, "w")
-		return got.Floor == 5 && slices.Equal(got.Config.Filters, []string{"a.>"})
-	})
+	later := CreateOn(t, n, cluster.StreamSpec{Name: "later"})
+	if got := stateOf(n, a, "w"); got.Floor != 5 || n.Catalog.State().Consumers.Reading("w", later.ForConsumers()) == nil {
+		t.Errorf("a has %q at %d, or the consumer does not read a new stream", got.Config.Filters, got.Floor)
+	}
 }
 
 // The backup of stream b is older than the filter of the consumer.

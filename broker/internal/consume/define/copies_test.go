@@ -16,6 +16,7 @@ func TestFromCopies(t *testing.T) {
 		1: {ID: 1, Subjects: []string{"a.>"}, Partitions: make([]cluster.Partition, 3)},
 		2: {ID: 2, Subjects: []string{"b.>"}, Partitions: make([]cluster.Partition, 1)},
 	}}
+	state.Consumers.Unsurveyed = map[uint64]bool{1: true, 2: true}
 	queue := func(filter string, deliveries uint32, dead string, expire time.Duration) *consume.View {
 		return &consume.View{Config: wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{filter},
 			MaxDeliveries: deliveries, DeadLetter: dead, Expire: expire}}
