@@ -241,12 +241,15 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for name, subjects := range captured {
 		after.add(name, subjects...)
 	}
-	old, lacking := map[claim][]*adminv1.Consumer{}, map[*adminv1.Consumer]bool{}
+	old, lacking, exported := map[claim][]*adminv1.Consumer{}, map[*adminv1.Consumer]bool{}, p.now.exported()
 	for _, c := range p.now.Consumers {
 		// Outside the catalog, a consumer goes with its last stream.
 		lacking[c] = InCatalog(c) || !allRemoved(c.Streams, removed)
+		ceded := exported.ceded(c)
 		for _, at := range claims(c.Name, after.streams(c.Filters...), c.Filters...) {
-			old[at] = append(old[at], c)
+			if !slices.Contains(ceded, at.stream) {
+				old[at] = append(old[at], c)
+			}
 		}
 	}
 	wanted := map[claim]bool{}

@@ -104,6 +104,19 @@ func TestExportNamesALostKafkaPolicy(t *testing.T) {
 	}
 }
 
+// An import has given stream b to a consumer with a narrower filter. No file can say that.
+func TestExportLeavesOutAConsumerThatCededAStream(t *testing.T) {
+	now := stateOf(t, "streams: {a: {}, b: {}}")
+	now.Consumers = []*adminv1.Consumer{
+		{Id: 1, Name: "g", Kind: "positions", Filters: []string{">"}, Streams: []string{"a"}},
+		{Id: 2, Name: "g", Kind: "positions", Filters: []string{"b.x"}, Streams: []string{"b"}},
+	}
+	f, notes := Export(now)
+	if got := steps(f, now); got != "" || len(f.Consumers) != 1 || len(notes) != 1 || !strings.Contains(notes[0], "--id 1") {
+		t.Errorf("the steps %q for\n%s%q", got, f.Text(), notes)
+	}
+}
+
 // Between random sets of rules, the policy itself never allows what it refuses both before and after.
 func TestRulesAreNeverWider(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

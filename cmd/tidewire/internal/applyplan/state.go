@@ -87,11 +87,15 @@ func foreignStream(st *adminv1.Stream) string {
 // exportedStreams are the streams that a file can create.
 type exportedStreams struct {
 	subjectTree
-	named map[string]*adminv1.Stream
+	named   map[string]*adminv1.Stream
+	readers map[string][]*adminv1.Consumer // by name
 }
 
 func (now *State) exported() *exportedStreams {
-	all := &exportedStreams{named: map[string]*adminv1.Stream{}}
+	all := &exportedStreams{named: map[string]*adminv1.Stream{}, readers: map[string][]*adminv1.Consumer{}}
+	for _, c := range now.Consumers {
+		all.readers[c.Name] = append(all.readers[c.Name], c)
+	}
 	for _, st := range now.Streams {
 		if foreignStream(st) == "" {
 			all.add(st.Name, st.Subjects...)
@@ -126,10 +130,27 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 		return "it is a Kafka group"
 	case !InCatalog(c) && len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
 		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
+	case len(exported.ceded(c)) > 0:
+		return fmt.Sprintf("its filters reach a stream of another consumer with its name; `tidewire consumer rm %s --id %d` removes it", c.Name, c.Id)
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
 	}
 	return ""
+}
+
+// ceded returns the streams that the filters of c reach, but that an import has given to another consumer with its name.
+func (e *exportedStreams) ceded(c *adminv1.Consumer) (streams []string) {
+	for _, other := range e.readers[c.Name] {
+		if !InCatalog(c) || !InCatalog(other) || other == c {
+			continue
+		}
+		for _, name := range other.Streams {
+			if overlap(c.Filters, e.named[name].GetSubjects()...) {
+				streams = append(streams, name)
+			}
+		}
+	}
+	return streams
 }
 
 // mayBeKafka reports whether a consumer has filters that a Kafka client's commit gives it: the subjects of a stream. The
