@@ -57,6 +57,7 @@ type producer struct {
 	next         uint64 // sequence of the next record
 	expected     uint64 // sequence that the partition expects after the last ack
 	epoch        uint64 // leader epoch of the last ack
+	created      int64  // of the stream to which epoch refers
 	follows      uint64 // sequence after the last batch that was sent; after a pause, like expected
 	gaps         bool   // some sequences were given up, so a batch may begin above follows
 

@@ -297,6 +297,9 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		s.cn.sendClose(wire.OpClose, s.corr)
 		return errStreamGone
 	}
+	if created := p.stream.created.Load(); created != p.created { // a restored stream has the same id, and counts its epochs anew
+		p.created, p.epoch = created, 0
+	}
 	if _, at := p.stream.placeOf(p.partition); o.LeaderEpoch < p.epoch && len(at.replicas) > 1 {
 		s.cn.sendClose(wire.OpClose, s.corr)
 		p.stream.clearLeader(p.partition, s.cn.welcome.Node)

@@ -125,6 +125,24 @@ func (w *world) backUpStream(c *client.Client) (restore func()) {
 	}
 }
 
+// The restored stream has the same id, and lower leader epochs.
+func TestPublishAfterARestore(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	for range 3 {
+		w.leader("a").restart()
+		w.await("unsettled", patience, w.settled)
+		must(c.Publish(w.ctx, client.Message{Subject: "a"}))
+	}
+	w.backUpStream(c)()
+	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+	defer cancel()
+	if ack, err := c.Publish(ctx, client.Message{Subject: "a"}); err != nil || ack.Offset != 3 {
+		t.Errorf("%+v, %v", ack, err)
+	}
+}
+
 // backUpFiles does the same with the data directory of a standalone node.
 func (w *world) backUpFiles() (restore func()) {
 	m := w.machines[0]
