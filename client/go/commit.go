@@ -91,10 +91,13 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	for _, g := range goals {
 		for {
 			m.mu.Lock()
-			changed, done, lost, err := m.changed, g.p.committed >= g.next, g.p.turn != g.turn || tooLate && !g.p.owned, m.err
+			changed, done, gone, err := m.changed, g.p.committed >= g.next, g.p.gone, m.err
+			lost := gone || g.p.turn != g.turn || tooLate && !g.p.owned
 			m.mu.Unlock()
 			switch {
 			case done:
+			case gone:
+				failed = notHeld(g.p.about(), "the offset in %s is not committed, because its stream was deleted", g.p)
 			case lost:
 				failed = g.p.lostError()
 			case err != nil:

@@ -303,7 +303,7 @@ func notHeld(about About, format string, args ...any) error {
 // Close commits the processed records, unless the consumer has ManualCommit, and leaves the consumer. Other members
 // take over the partitions at once. The iteration ends with ErrSubscriptionClosed. If a leader is away, Close waits for
 // it up to the close timeout. ErrUnknownOutcome means that the last commit may not be stored, so that some records are
-// redelivered.
+// redelivered. Close does not report that for a deleted stream.
 //
 // Close first calls the function of OnRevoked, unless an iteration is running, and also returns its error.
 func (c *Consumer) Close() error {

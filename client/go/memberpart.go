@@ -112,7 +112,7 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 	}
 	switch {
 	case e.Code == wire.CodeUnknownStream, e.Code == wire.CodeUnknownPart:
-		p.goneLocked(e)
+		p.goneLocked(unknownStream("stream %s was deleted", p.stream.name))
 		return 0, "", false
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
 		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition", "consumer", p.m.ask.Consumer, "partition", p, "error", err)

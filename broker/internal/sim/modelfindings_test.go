@@ -5,6 +5,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,5 +84,21 @@ func TestCloseReportsALostCommit(t *testing.T) {
 	w.heal()
 	if err := <-closed; !errors.Is(err, client.ErrUnknownOutcome) {
 		t.Errorf("Close: %v, but the record of a is not committed", err)
+	}
+}
+
+func TestCommitLearnsOfADeletedStream(t *testing.T) {
+	w := newCluster(t, 1)
+	w.create(&adminv1.Stream{Name: "a"})
+	operator := w.connect()
+	must(operator.Publish(w.ctx, client.Message{Subject: "a"}))
+	member := must(w.connect().Consumer(w.ctx, "g", "a", client.ManualCommit()))
+	for range member.All(w.ctx) {
+		break
+	}
+	w.net.Cut(w.clients[len(w.clients)-1].IP, w.machines[0].ip)
+	time.AfterFunc(time.Second, func() { w.ok(operator.DeleteStream(w.ctx, "a", false), "delete") })
+	if err := member.CommitAll(w.ctx); !errors.Is(err, client.ErrNotHeld) || !strings.Contains(err.Error(), "was deleted") {
+		t.Errorf("CommitAll: %v", err)
 	}
 }
