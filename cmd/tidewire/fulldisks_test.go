@@ -39,9 +39,10 @@ func TestCommandsNameFullFollowers(t *testing.T) {
 	if err := os.WriteFile(file, []byte("consumers:\n  new: {filter: a}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"consumer seek old first -y", "kv rm k x", "apply -f " + file} {
-		waitFor(t, "an unknown outcome of "+line, func() bool {
-			return strings.Contains(p.run(strings.Fields(line+" --timeout 3s")...).err, cli.Unsure)
-		})
-	}
+	waitFor(t, "an unknown outcome of kv rm", func() bool {
+		return strings.Contains(p.run("kv", "rm", "k", "x", "--timeout", "3s").err, cli.Unsure)
+	})
+	// The catalog still has a majority, so consumers change, and their partitions follow later.
+	p.says("consumer seek old first -y --timeout 1m", "consumer old continues at first")
+	p.says("apply --timeout 1m -f "+file, "made 1 change")
 }
