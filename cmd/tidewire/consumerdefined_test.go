@@ -61,6 +61,13 @@ func TestOneOfTwoNamesakesIsPaused(t *testing.T) {
 	p.says("consumer ls", "(paused)")
 }
 
+func TestSeekNamesADeletedStream(t *testing.T) {
+	t.Parallel()
+	p := &patient{shell: newCLI(t, clitest.StartNode(t, t.TempDir(), true))}
+	p.do("stream create a", "stream create b", "pub a 1", "pub b 1", "sub * --as billing --count 1", "stream rm b --yes")
+	p.says("consumer seek billing next --yes", "or are deleted, and follow the seek when they return: b/0")
+}
+
 func TestConsumerWhosePartitionsAreDown(t *testing.T) {
 	t.Parallel()
 	p := &patient{shell: newCLI(t, nil)}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -26,6 +27,16 @@ type ConsumerChange struct {
 
 // IsLocal reports whether the change concerns only the progress in one partition.
 func (c *ConsumerChange) IsLocal() bool { return c.Partition != nil || c.Start.From == wire.FromOffset }
+
+// DeletedOf returns the deleted streams that a consumer would read again, unless a new stream has taken their name.
+func DeletedOf(state *cluster.State, c *definitions.Consumer) (streams []*cluster.Stream) {
+	for _, st := range state.Streams {
+		if st.Deleted != 0 && state.Stream(st.Name) == nil && c.Reads(st.ForConsumers()) {
+			streams = append(streams, st)
+		}
+	}
+	return streams
+}
 
 // SilentPartition is a partition without a leader that answers.
 type SilentPartition struct {

@@ -1293,7 +1293,7 @@ type SeekConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What happened in each partition.
 	Seeks []*Seek `protobuf:"bytes,1,rep,name=seeks,proto3" json:"seeks,omitempty"`
-	// The partitions that do not answer. They follow the seek when they return.
+	// The partitions that do not answer, and those of deleted streams. They follow the seek when they return.
 	Unanswered    []*UnansweredPartitions `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

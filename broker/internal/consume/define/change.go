@@ -74,7 +74,7 @@ func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.Consumer
 	streams []*cluster.Stream) ([]api.ConsumerState, error) {
 	all := streams
 	if r.Streams == nil {
-		all = append(deletedOf(state, next), streams...)
+		all = append(api.DeletedOf(state, next), streams...)
 	}
 	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
 	for _, st := range streams {
@@ -104,7 +104,7 @@ func leave(state *cluster.State, old *definitions.Consumer, streams []*cluster.S
 	}
 	addMove(next, definitions.Drop, streams, wire.Start{})
 	c := &change{Edit: state.Consumers.Edit(old.Name, next), streams: streams, await: question{Moved: true}}
-	if len(streamsOf(state, next))+len(deletedOf(state, next)) == 0 {
+	if len(streamsOf(state, next))+len(api.DeletedOf(state, next)) == 0 {
 		c.Put, c.Delete = nil, []uint64{old.ID}
 	}
 	return c

@@ -87,16 +87,6 @@ func streamsOf(state *cluster.State, all ...*definitions.Consumer) (streams []*c
 	return streams
 }
 
-// deletedOf returns the deleted streams that a consumer would read again, unless a new stream has taken their name.
-func deletedOf(state *cluster.State, c *definitions.Consumer) (streams []*cluster.Stream) {
-	for _, st := range state.Streams {
-		if st.Deleted != 0 && state.Stream(st.Name) == nil && c.Reads(st.ForConsumers()) {
-			streams = append(streams, st)
-		}
-	}
-	return streams
-}
-
 // where returns the streams for which keep returns true.
 func where(streams []*cluster.Stream, keep func(*cluster.Stream) bool) []*cluster.Stream {
 	return slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return !keep(st) })

@@ -58,6 +58,9 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if r.ValidateOnly && !r.PartialPreview && len(silent) > 0 { // the caller would take the preview for complete
 		return nil, errSilent("nothing was changed, because these partitions do not answer", silent, s.sees(ctx))
 	}
+	if r.Stream == "" {
+		silent = append(silent, n.deleted(catalog)...)
+	}
 	out := &adminv1.SeekConsumerResponse{Unanswered: unanswered(silent, s.sees(ctx))}
 	for i := range moved {
 		out.Seeks = append(out.Seeks, seekOf(&moved[i]))
@@ -119,6 +122,18 @@ func (n *named) notAmong(states []api.ConsumerState, catalog *cluster.State, str
 		}
 	}
 	return silent
+}
+
+// deleted returns the partitions of the deleted streams that the consumers would read again.
+func (n *named) deleted(catalog *cluster.State) (all []api.SilentPartition) {
+	for _, c := range n.defined {
+		for _, st := range api.DeletedOf(catalog, c) {
+			for i := range uint32(len(st.Partitions)) {
+				all = append(all, api.SilentPartition{Stream: st, Partition: i})
+			}
+		}
+	}
+	return all
 }
 
 // change changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.

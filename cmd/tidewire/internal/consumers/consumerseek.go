@@ -170,7 +170,7 @@ func unansweredText(r *adminv1.SeekConsumerResponse) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return "these partitions do not answer, and follow the seek when they return: " + prose.SomeNames(names) + "\n"
+	return "these partitions do not answer or are deleted, and follow the seek when they return: " + prose.SomeNames(names) + "\n"
 }
 
 // seekText says what moving a consumer repeats and skips. changes is false if that is surely nothing.
