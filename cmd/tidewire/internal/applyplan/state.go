@@ -88,13 +88,15 @@ func foreignStream(st *adminv1.Stream) string {
 type exportedStreams struct {
 	subjectTree
 	named   map[string]*adminv1.Stream
-	readers map[string][]*adminv1.Consumer // by name
+	readers map[claim]*adminv1.Consumer // of the catalog
 }
 
 func (now *State) exported() *exportedStreams {
-	all := &exportedStreams{named: map[string]*adminv1.Stream{}, readers: map[string][]*adminv1.Consumer{}}
+	all := &exportedStreams{named: map[string]*adminv1.Stream{}, readers: map[claim]*adminv1.Consumer{}}
 	for _, c := range now.Consumers {
-		all.readers[c.Name] = append(all.readers[c.Name], c)
+		for i := 0; i < len(c.Streams) && InCatalog(c); i++ {
+			all.readers[claim{name: c.Name, stream: c.Streams[i]}] = c
+		}
 	}
 	for _, st := range now.Streams {
 		if foreignStream(st) == "" {
@@ -140,14 +142,9 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 
 // ceded returns the streams that the filters of c reach, but that an import has given to another consumer with its name.
 func (e *exportedStreams) ceded(c *adminv1.Consumer) (streams []string) {
-	for _, other := range e.readers[c.Name] {
-		if !InCatalog(c) || !InCatalog(other) || other == c {
-			continue
-		}
-		for _, name := range other.Streams {
-			if overlap(c.Filters, e.named[name].GetSubjects()...) {
-				streams = append(streams, name)
-			}
+	for _, name := range e.streams(c.Filters...) {
+		if other := e.readers[claim{name: c.Name, stream: name}]; InCatalog(c) && other != nil && other != c {
+			streams = append(streams, name)
 		}
 	}
 	return streams
