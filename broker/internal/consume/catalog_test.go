@@ -224,6 +224,21 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	}
 }
 
+func TestRemovalReturnsACededStream(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	restoring(t, n, "a", Positions("*.x"))()
+	b := restoring(t, n, "b", Positions("b.y"))()
+	wide := n.Catalog.State().Consumers.Named("w")[0].ID
+	if _, err := n.Consumers.InCatalog.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: b.Definition, Remove: true}, Operator(n).Applicant()); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the other consumer reads b from its start", func() bool {
+		got := stateOf(n, b.StreamID, "w")
+		return got.Definition == wide && got.Floor == 0
+	})
+}
+
 // The backup of stream b is older than the filter of the consumer.
 func TestRestoreChangesNoConsumerInUse(t *testing.T) {
 	t.Parallel()
