@@ -133,11 +133,9 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		c.wg.Go(c.followStreams)
 	}
 	c.mu.Unlock()
-	for _, filter := range m.ask.Config.Filters {
-		if err := m.joinMatching(ctx, filter, start); err != nil {
-			m.end(err)
-			return err
-		}
+	if err := m.joinExisting(ctx, start); err != nil {
+		m.end(err)
+		return err
 	}
 	m.mu.Lock()
 	late := m.late
@@ -174,18 +172,42 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	}
 }
 
-// joinMatching joins the partitions of the streams that a filter matches now. There may be none.
-func (m *member) joinMatching(ctx context.Context, filter string, start wire.Start) error {
+// joinExisting joins the partitions that the filters match now. Without one, no consumer is created yet. So it asks
+// again if only nodes that are out of date know none.
+func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
 	for attempt := 0; ; attempt++ {
-		top, err := m.c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
-		if err == nil {
-			m.joinNew(top, start)
+		found, doubt := false, false
+		for _, filter := range m.ask.Config.Filters {
+			top, err := m.joinMatching(ctx, filter, start)
+			if err != nil {
+				return err
+			}
+			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
-		if err == nil || errors.Is(err, ErrUnknownStream) {
+		if found || !doubt {
 			return nil
 		}
-		if err = m.c.retry(ctx, attempt, false, err); err != nil {
+		if err := m.c.retry(ctx, attempt, false, errNoStreamKnown); err != nil {
 			return err
+		}
+	}
+}
+
+var errNoStreamKnown = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
+	Message: "no node can tell whether a stream matches the filters: is a majority of the nodes running?"}
+
+// joinMatching joins the partitions of the streams that a filter matches now, and returns these streams.
+func (m *member) joinMatching(ctx context.Context, filter string, start wire.Start) (*wire.Topology, error) {
+	for attempt := 0; ; attempt++ {
+		top, err := m.c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
+		if errors.Is(err, ErrUnknownStream) {
+			return new(wire.Topology), nil
+		} else if err == nil {
+			m.joinNew(top, start)
+			return top, nil
+		}
+		if err = m.c.retry(ctx, attempt, false, err); err != nil {
+			return nil, err
 		}
 	}
 }

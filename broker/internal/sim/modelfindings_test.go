@@ -3,14 +3,17 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
+	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -100,5 +103,26 @@ func TestCommitLearnsOfADeletedStream(t *testing.T) {
 	time.AfterFunc(time.Second, func() { w.ok(operator.DeleteStream(w.ctx, "a", false), "delete") })
 	if err := member.CommitAll(w.ctx); !errors.Is(err, client.ErrNotHeld) || !strings.Contains(err.Error(), "was deleted") {
 		t.Errorf("CommitAll: %v", err)
+	}
+}
+
+// The member's node has not heard of the stream yet.
+func TestFirstJoinAtANodeThatIsBehind(t *testing.T) {
+	w := newCluster(t, 3)
+	c := w.connect()
+	for i, m := range w.machines { // one of them has the client's main connection
+		name := fmt.Sprint("s", i)
+		m.isolate()
+		w.until("a stream", func() bool {
+			ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+			defer cancel()
+			other := w.machines[(i+1)%3].node()
+			_, _ = other.Engine.As(auth.Identity{}).CreateStream(ctx, cluster.StreamSpec{Name: name}, false)
+			return other.Catalog.State().Stream(name) != nil
+		})
+		w.heal()
+		w.ok(must(c.Consumer(w.ctx, name, name)).Close(), "close")
+		w.await("unsettled", patience, w.settled)
+		w.until("the consumer", func() bool { return m.node().Catalog.State().Consumers.Named(name) != nil })
 	}
 }

@@ -65,7 +65,7 @@ func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State)
 	var frames [env.Sides][newestTopology + 1][]byte // by side and version
 	for side := range env.Sides {
 		for version := range frames[side] {
-			frames[side][version] = e.server.appendTopology(nil, side, uint8(version), 0, 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked)
+			frames[side][version] = e.server.topologyWith(side, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked).AppendFrames(nil, 0)
 		}
 	}
 	e.server.eachSession(func(s *session) {

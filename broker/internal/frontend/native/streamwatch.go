@@ -46,7 +46,7 @@ func (w *streamWatch) tell(streams []*cluster.Stream) {
 	s := w.session
 	state := s.server.Catalog.State()
 	s.server.Requests.Go(func() {
-		frames := s.appendTopology(nil, w.corr, state, streams, nil)
+		frames := s.topologyWith(state, streams, nil).AppendFrames(nil, w.corr)
 		s.loop.post(func() {
 			defer s.contain()
 			if s.state < stateClosing && s.conversations[w.corr] == conversation(w) {

@@ -67,12 +67,12 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 
 // topology answers with what the node knows of the streams, in as many frames as that takes.
 func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster.Stream) {
-	s.out = s.appendTopology(s.output(), corr, state, streams, nil)
+	s.out = s.topologyWith(state, streams, nil).AppendFrames(s.output(), corr)
 }
 
-// appendTopology appends TOPOLOGY frames with the streams for this client. looked is passed to describe. It may be called off the loop.
-func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
-	return s.server.appendTopology(b, s.side, s.topologyVersion(), s.features, corr, state, streams, looked)
+// topologyWith describes streams for this client. looked is passed to describe. It may be called off the loop.
+func (s *session) topologyWith(state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) *wire.Topology {
+	return s.server.topologyWith(s.side, s.topologyVersion(), s.features, state, streams, looked)
 }
 
 const newestTopology = 4
@@ -92,8 +92,8 @@ func (s *session) topologyVersion() uint8 {
 	return newestTopology
 }
 
-func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, features wire.Features, corr uint32,
-	state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) []byte {
+func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Features,
+	state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) *wire.Topology {
 	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
 		info := srv.replicas.Describe(st, looked)
@@ -113,14 +113,18 @@ func (srv *Server) appendTopology(b []byte, side env.Side, version uint8, featur
 	if srv.replicas.OutOfDate(t.Streams) {
 		t.Nodes[0].Bits |= wire.NodeDraining // the first is this node
 	}
-	return t.AppendFrames(b, corr)
+	return &t
 }
 
 // describedHere is how many streams, subjects and partitions the loop describes by itself. That takes less than a turn.
 const describedHere = 512
 
+// emptyPatience is how long a node waits for the catalog's leader before it says that no stream matches.
+const emptyPatience = time.Second
+
 // topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
-// confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end.
+// confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end. And if no stream
+// matches, that was so when the request came, unless the answer is marked as out of date.
 func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, match func(*cluster.Stream) bool) error {
 	matching := func() (found []*cluster.Stream) {
 		for _, st := range state.Living() {
@@ -149,7 +153,14 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 		if long {
 			defer s.loop.post(func() { s.describing = false })
 		}
-		streams := matching()
+		streams, unconfirmed := matching(), false
+		if len(streams) == 0 && confirm && s.server.Clustered {
+			patient, cancel := context.WithTimeout(ctx, emptyPatience)
+			unconfirmed = s.server.Catalog.Confirm(patient) != nil
+			cancel()
+			state = s.server.Catalog.State()
+			streams = matching()
+		}
 		looked := s.server.replicas.LookAt(ctx, streams, confirm)
 		if long {
 			select { // one at a time, as an answer may take megabytes
@@ -159,7 +170,11 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 			}
 			defer func() { <-s.server.describing }()
 		}
-		frames = s.appendTopology(nil, corr, state, streams, looked)
+		t := s.topologyWith(state, streams, looked)
+		if unconfirmed {
+			t.Nodes[0].Bits |= wire.NodeDraining
+		}
+		frames = t.AppendFrames(nil, corr)
 		return nil
 	}, func() { s.write(frames) })
 	if err != nil && long {
