@@ -73,8 +73,8 @@ func SessionTime(d time.Duration) MemberOption {
 }
 
 // RebalanceTimeout sets how long the application may take to finish and commit its records of a partition for which
-// another member waits. After that, the other member gets them too. Default, and with 0: a minute, or the SessionTime
-// if that is longer. Nodes of version 0.2.0 use the SessionTime.
+// another member waits. After that, the other member gets them too. Default, and with 0: the SessionTime, which nodes
+// of version 0.2.0 always use. With ManualCommit, a partition whose last record is not committed waits for all of this time.
 func RebalanceTimeout(d time.Duration) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.handover = d })
 }

@@ -24,8 +24,6 @@ const (
 	askAnyway = 12
 	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
 	defaultSession = 10 * time.Second
-	// defaultRebalance is how long a member may keep a partition for which another member waits.
-	defaultRebalance = time.Minute
 	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have
 	// thousands of idle consumers. A frame may exceed it. As long as the application reads, the credit grows.
 	firstCredit = 4 << 10
@@ -86,7 +84,7 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 		return nil, err
 	}
 	ask := wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session,
-		Rebalance: cmp.Or(cfg.handover, max(defaultRebalance, cfg.session))}
+		Rebalance: cmp.Or(cfg.handover, cfg.session, defaultSession)}
 	return &member{
 		c:           c,
 		window:      int64(cfg.window),

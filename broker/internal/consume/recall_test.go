@@ -71,7 +71,7 @@ func TestRebalanceOutlastsALeaderChange(t *testing.T) {
 }
 
 func TestRebalanceTimeout(t *testing.T) {
-	for timeout, want := range map[time.Duration]error{0: nil, 8 * time.Second: nil, time.Second: client.ErrNotHeld} {
+	for timeout, want := range map[time.Duration]error{0: client.ErrNotHeld, 8 * time.Second: nil, time.Second: client.ErrNotHeld} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			s := openShop(t)
 			c := s.inBatch(timeout)
