@@ -119,21 +119,10 @@ func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Feat
 // describedHere is how many streams, subjects and partitions the loop describes by itself. That takes less than a turn.
 const describedHere = 512
 
-// emptyPatience is how long a node waits for the catalog's leader before it says that no stream matches.
-const emptyPatience = time.Second
-
 // topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
 // confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end. And if no stream
 // matches, that was so when the request came, unless the answer is marked as out of date.
 func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, match func(*cluster.Stream) bool) error {
-	matching := func() (found []*cluster.Stream) {
-		for _, st := range state.Living() {
-			if match(st) {
-				found = append(found, st)
-			}
-		}
-		return found
-	}
 	size := len(state.Living())
 	for i := 0; i < len(state.Living()) && size <= describedHere; i++ {
 		st := state.Living()[i]
@@ -142,7 +131,7 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 	long := size > describedHere
 	switch {
 	case !long && !s.server.Clustered:
-		s.topology(corr, state, matching())
+		s.topology(corr, state, replica.Matching(state, match))
 		return nil
 	case long && s.describing && !s.gateway:
 		return errDescribing
@@ -153,14 +142,7 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 		if long {
 			defer s.loop.post(func() { s.describing = false })
 		}
-		streams, unconfirmed := matching(), false
-		if len(streams) == 0 && confirm && s.server.Clustered {
-			patient, cancel := context.WithTimeout(ctx, emptyPatience)
-			unconfirmed = s.server.Catalog.Confirm(patient) != nil
-			cancel()
-			state = s.server.Catalog.State()
-			streams = matching()
-		}
+		state, streams, unconfirmed := s.server.replicas.FindStreams(ctx, state, confirm && s.server.Clustered, match)
 		looked := s.server.replicas.LookAt(ctx, streams, confirm)
 		if long {
 			select { // one at a time, as an answer may take megabytes
