@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/socketwait"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
 )
@@ -45,7 +46,7 @@ type Loop struct {
 	waking bool    // gnet has been asked to call Run
 	spare  mailbox // the slices of the last round, for reuse
 
-	wait   atomic.Pointer[socketWait] // nil: gnet waits for the sockets; any goroutine may use it
+	wait   atomic.Pointer[socketwait.Wait] // nil: gnet waits for the sockets; any goroutine may use it
 	spread spread
 
 	ending sync.RWMutex // held shared while gnet is asked to call Run; guards ended
