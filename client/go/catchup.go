@@ -25,7 +25,7 @@ func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		left, err := s.backlog(ctx)
 		if err != nil {
-			yield(Record{}, err)
+			yield(Record{}, s.checkBeyondEnd(ctx, err))
 			return
 		}
 		s.iterate(ctx, left, yield)

@@ -324,7 +324,7 @@ func (c *cursor) nextBatch() (err error) {
 func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	it, err := c.take(ctx)
 	if err != nil {
-		return true, err
+		return true, c.s.checkBeyondEnd(ctx, err)
 	}
 	if it.err != nil {
 		c.s.positions.noteDeletion(it.err)

@@ -91,6 +91,9 @@ func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *
 				if q.Read == wire.ReadLinearizable {
 					return got.Next, nil
 				}
+				if err := c.awaitRestore(ctx, st, filter, p); err != nil {
+					return 0, err
+				}
 				q.Read = wire.ReadLinearizable // the replica may only lag
 				continue
 			}
@@ -99,6 +102,15 @@ func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *
 		q.Start = wire.Start{From: wire.FromOffset, Value: at}
 	}
 	return p.Offset, nil
+}
+
+// awaitRestore waits while a running restore has not reached p. Until then, the nodes have a read there try again.
+func (c *Client) awaitRestore(ctx context.Context, st *stream, filter string, p *Position) error {
+	err := c.checkNotBeyond(ctx, partitionKey{st.id, p.Partition}, filter, p.Offset)
+	if _, answered := unreadableUntil(err); answered {
+		return nil
+	}
+	return err
 }
 
 // unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can continue.
@@ -186,7 +198,9 @@ func (c *Client) findSeen(ctx context.Context, st *stream, filter string, p *Pos
 	got, err := c.read(ctx, st, &q)
 	if err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen { // the replica may only lag
 		q.Read = wire.ReadLinearizable
-		got, err = c.read(ctx, st, &q)
+		if err = c.awaitRestore(ctx, st, filter, p); err == nil {
+			got, err = c.read(ctx, st, &q)
+		}
 	}
 	if _, gone := unreadableUntil(err); gone {
 		return seenNone, nil

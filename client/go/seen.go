@@ -127,10 +127,7 @@ func (s *Subscription) startCheck(pos *position) chan error {
 	}()
 	if !c.spawn(func() {
 		defer cancel(nil)
-		streams, err := c.currentStreams(ctx, wire.Metadata{Select: wire.SelectStream, Name: p.Stream})
-		if st := streams[p.Stream]; st != nil && st.id == p.StreamID { // otherwise it is deleted, and has nothing to skip
-			err = c.checkPosition(ctx, st, s.filter, &p)
-		}
+		err := s.check(ctx, &p)
 		if err == nil {
 			pos.created.Store(p.StreamCreated)
 		}
@@ -140,6 +137,37 @@ func (s *Subscription) startCheck(pos *position) chan error {
 		result <- ErrClosed
 	}
 	return result
+}
+
+// check is checkPosition in the stream as it is now.
+func (s *Subscription) check(ctx context.Context, p *Position) error {
+	streams, err := s.c.currentStreams(ctx, wire.Metadata{Select: wire.SelectStream, Name: p.Stream})
+	if st := streams[p.Stream]; st != nil && st.id == p.StreamID { // otherwise it is deleted, and has nothing to skip
+		err = s.c.checkPosition(ctx, st, s.filter, p)
+	}
+	return err
+}
+
+// checkBeyondEnd returns err, unless that refuses a position which is stale. The node can only name its high watermark,
+// and an application that continued there would skip the records since the restore.
+func (s *Subscription) checkBeyondEnd(ctx context.Context, err error) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Detail != wire.DetailBeyondEnd {
+		return err
+	}
+	for _, p := range s.Positions() {
+		if p.Stream != e.Stream || p.Partition != e.Partition || !p.checkable() {
+			continue
+		}
+		stale := s.check(ctx, &p)
+		if better, ok := errors.AsType[*Error](stale); ok && errors.Is(stale, ErrOtherRecords) {
+			better.Detail = e.Detail
+		}
+		if stale != nil {
+			return stale
+		}
+	}
+	return err
 }
 
 // resume checks saved positions, and begins the subscription at them. A position whose stream is missing is checked

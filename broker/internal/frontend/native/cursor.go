@@ -86,6 +86,11 @@ const announceEvery = 1 << 16
 
 func (c *cursor) readable() bool { return c.next < c.part.High() }
 
+// beyondEnd reports whether the cursor is above the high watermark, and no restore can still reach it.
+func (c *cursor) beyondEnd() bool {
+	return !c.part.AwaitsRestore(c.resumeStart()) && c.next > c.part.High()
+}
+
 // resumeStart is where another cursor would go on.
 func (c *cursor) resumeStart() wire.Start {
 	if !c.located { // a reader goroutine is still looking for the time to begin at
@@ -106,7 +111,7 @@ func (c *cursor) locate() error {
 	case wire.FromNext:
 		c.next = high
 	case wire.FromOffset:
-		if c.next = c.start.Value; c.next > high {
+		if c.next = c.start.Value; c.beyondEnd() {
 			return c.part.BeyondError(c.next, high)
 		}
 	case wire.FromTime:

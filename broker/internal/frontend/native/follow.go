@@ -42,7 +42,7 @@ func (l *Loop) follow(started []*replica.Partition) {
 	}
 }
 
-// follow has the session's subscriptions read partitions of one stream that have started.
+// follow has the session's subscriptions read partitions of one stream that have started or changed.
 func (s *session) follow(parts []*replica.Partition) {
 	for sub := range s.subscriptions {
 		st := parts[0].Stream()
@@ -53,6 +53,11 @@ func (s *session) follow(parts []*replica.Partition) {
 		filter := filterFor(sub.pattern, st, parts[0].Upcoming.Load())
 		for _, p := range parts {
 			key := replica.Key{Stream: st.ID, Number: p.Number}
+			if c := sub.cursors[key]; c != nil && c.beyondEnd() { // a restore has ended: the next SUBSCRIBE asks the leader where
+				s.finish(sub.corr)
+				s.refuseRequest(sub.corr, p.NotLeader())
+				break
+			}
 			if _, left := sub.resumeAt[key]; sub.fixed && !left || p.Joining.Load() {
 				continue
 			}
