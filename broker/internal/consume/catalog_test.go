@@ -4,12 +4,14 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/cluster"
@@ -224,19 +226,37 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	}
 }
 
-func TestRemovalReturnsACededStream(t *testing.T) {
+func TestCededStreamReturns(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir())
-	restoring(t, n, "a", Positions("*.x"))()
-	b := restoring(t, n, "b", Positions("b.y"))()
-	wide := n.Catalog.State().Consumers.Named("w")[0].ID
-	if _, err := n.Consumers.InCatalog.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: b.Definition, Remove: true}, Operator(n).Applicant()); err != nil {
-		t.Fatal(err)
+	remove := func(n *node.Node, id uint64, streams ...uint64) error {
+		_, err := n.Consumers.InCatalog.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: id, Remove: true, Streams: streams}, Operator(n).Applicant())
+		return err
 	}
-	Eventually(t, "the other consumer reads b from its start", func() bool {
-		got := stateOf(n, b.StreamID, "w")
-		return got.Definition == wide && got.Floor == 0
-	})
+	update := func(n *node.Node, id uint64, filter string, expire time.Duration) error {
+		q, who := &wire.Consume{Consumer: "w", ID: id, Config: Positions(filter)}, Operator(n).Applicant()
+		q.Config.Expire, who.Intent = expire, scope.ToUpdate
+		return n.Consumers.InCatalog.Declare(t.Context(), nil, q, who)
+	}
+	for name, giveUp := range map[string]func(*node.Node, consume.State) error{
+		"removal":       func(n *node.Node, b consume.State) error { return remove(n, b.Definition) },
+		"from a stream": func(n *node.Node, b consume.State) error { return remove(n, b.Definition, b.StreamID) },
+		"other filters": func(n *node.Node, b consume.State) error { return update(n, b.Definition, "c.y", 0) },
+		"expiry":        func(n *node.Node, b consume.State) error { return update(n, b.Definition, "b.y", time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := StartNode(t, t.TempDir())
+			wide := restoring(t, n, "a", Positions("*.x"))().Definition
+			b := restoring(t, n, "b", Positions("b.y"))()
+			if err := giveUp(n, b); err != nil {
+				t.Fatal(err)
+			}
+			Eventually(t, "the other consumer reads b from its start", func() bool {
+				got := stateOf(n, b.StreamID, "w")
+				return got.Definition == wide && got.Floor == 0
+			})
+		})
+	}
 }
 
 // The backup of stream b is older than the filter of the consumer.

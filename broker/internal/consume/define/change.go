@@ -34,7 +34,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 		switch {
 		case err != nil:
 		case r.Remove && r.Streams == nil:
-			c.Put, c.Delete = heirs(state, old), []uint64{old.ID}
+			c.Put, c.Delete = nil, []uint64{old.ID}
 		case r.Remove:
 			c = leave(state, old, streams)
 		case r.PauseUntil != nil:
@@ -91,25 +91,6 @@ func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.Consumer
 		}
 	}
 	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, all, start)
-}
-
-// heirs returns the namesakes of a removed consumer that get back a stream which they had ceded to it. They read it from
-// its first record. Otherwise their next member would begin there at its own start, and could skip records.
-func heirs(state *cluster.State, removed *definitions.Consumer) (all []*definitions.Consumer) {
-	taken := make(map[uint64]bool)
-	for _, c := range state.Consumers.Named(removed.Name) {
-		next := c.Next()
-		next.Without = slices.DeleteFunc(slices.Clone(c.Without), func(id uint64) bool {
-			st := state.Streams[id]
-			inherits := st != nil && !taken[id] && removed.Reads(st.ForConsumers())
-			taken[id] = taken[id] || inherits
-			return inherits
-		})
-		if next.Awaits = c.Awaits; len(next.Without) < len(c.Without) {
-			all = append(all, next)
-		}
-	}
-	return all
 }
 
 // leave returns the change that removes streams from a consumer. With its last stream, it deletes the consumer.

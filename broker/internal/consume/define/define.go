@@ -52,8 +52,10 @@ type change struct {
 // conflict. plan returns nil if there is nothing to do.
 func (d *Definer) apply(ctx context.Context, plan func(*cluster.State) (*change, error)) error {
 	for {
-		c, err := plan(d.Catalog.State())
+		state := d.Catalog.State()
+		c, err := plan(state)
 		if err == nil && c != nil {
+			c.Edit = withHeirs(state, c.Edit)
 			err = d.propose(ctx, c)
 		}
 		if !errors.Is(err, definitions.ErrConflict) {

@@ -68,7 +68,7 @@ func (d *Definer) Sweep(now time.Time) {
 	})
 	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
 	silent := where(streams, func(st *cluster.Stream) bool { return !s.complete(st) })
-	d.expire(ctx, state.Consumers, d.expired(expiring, s, silent, now))
+	d.expire(ctx, state, d.expired(expiring, s, silent, now))
 
 	followed := make(map[uint64]uint64)
 	for _, st := range streams {
@@ -108,7 +108,7 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 // editsAtOnce is how many names one command of a sweep or an import changes.
 const editsAtOnce = 256
 
-func (d *Definer) expire(ctx context.Context, table *definitions.Table, expired []*definitions.Consumer) {
+func (d *Definer) expire(ctx context.Context, state *cluster.State, expired []*definitions.Consumer) {
 	ids := make(map[string][]uint64)
 	for _, c := range expired {
 		ids[c.Name] = append(ids[c.Name], c.ID)
@@ -116,9 +116,9 @@ func (d *Definer) expire(ctx context.Context, table *definitions.Table, expired 
 	for names := range slices.Chunk(slices.Sorted(maps.Keys(ids)), editsAtOnce) {
 		c := definitions.Change{Expires: true}
 		for _, name := range names {
-			e := table.Edit(name)
+			e := state.Consumers.Edit(name)
 			e.Delete = ids[name]
-			c.Edits = append(c.Edits, e)
+			c.Edits = append(c.Edits, withHeirs(state, e))
 		}
 		err := d.Catalog.ChangeConsumers(ctx, &c)
 		if d.warn(err); err == nil {
