@@ -25,6 +25,11 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := e.Decode(f.Body); err != nil {
 			return err
 		}
+		if isChangeNotice(&e) {
+			f.Body = bytes.Clone(f.Body)
+			k.frames = append(k.frames, f)
+			return nil
+		}
 		k.finish(cn, fromWire(&e), e.Leader)
 		if e.Bits&wire.ErrorEndsConnection != 0 {
 			return fromWire(&e)

@@ -46,12 +46,29 @@ func (s *memberSession) awaitTurnLocked() {
 	}
 }
 
-// storedLocked takes a STORED.
-func (s *memberSession) storedLocked(stored *wire.Stored) {
-	m := s.p.m
+// isChangeNotice reports whether an ERROR only says how a CONSUME has changed its consumer. The answer follows it.
+func isChangeNotice(e *wire.Error) bool {
+	return e.Code == wire.CodeConsumerExists && e.Bits&(wire.ErrorEndsCorr|wire.ErrorEndsConnection) == 0
+}
+
+func (m *member) noteChangeLocked(how string) {
+	if m.reconfigured != how { // each partition says it
+		m.reconfigured = how
+		m.c.cfg.logger.Warn(how)
+	}
+}
+
+// adoptLocked takes the definition of the consumer from a STORED.
+func (m *member) adoptLocked(stored *wire.Stored) {
 	if stored.Revision >= m.revision { // partitions follow a change at different times
 		m.stored, m.id, m.revision = stored.Config, stored.ID, stored.Revision
 	}
+}
+
+// storedLocked takes a STORED.
+func (s *memberSession) storedLocked(stored *wire.Stored) {
+	m := s.p.m
+	m.adoptLocked(stored)
 	s.p.consumerID, s.p.floor, s.p.valid = stored.ID, stored.Committed, stored.Time
 	s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
 	if !m.told {

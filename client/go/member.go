@@ -170,7 +170,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	}
 }
 
-// joinExisting joins the partitions that the filters match now. Without one, no consumer is created yet. So it asks
+// joinExisting joins the partitions that the filters match now. Without one, it only declares the consumer. It asks
 // again if only nodes that are out of date know none.
 func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
 	for attempt := 0; ; attempt++ {
@@ -182,10 +182,17 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
 			}
 			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
-		if found || !doubt {
+		if found {
 			return nil
 		}
-		if err := m.c.retry(ctx, attempt, false, errNoStreamKnown); err != nil {
+		err := error(errNoStreamKnown)
+		if !doubt {
+			err = m.declareWaiting(ctx)
+		}
+		if err == nil {
+			return nil
+		}
+		if err = m.c.retry(ctx, attempt, false, err); err != nil {
 			return err
 		}
 	}
@@ -273,6 +280,7 @@ func (c *Client) followStreams() {
 			}
 			c.joinNew(filter, top)
 		}
+		c.renewWaiting()
 	}
 }
 

@@ -248,11 +248,8 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 	switch {
 	case e.Bits&wire.ErrorEndsConnection != 0:
 		return err // lost handles the rest
-	case e.Code == wire.CodeConsumerExists && e.Bits&wire.ErrorEndsCorr == 0: // FeatureChanges
-		if m := s.p.m; m.reconfigured != e.Message { // each partition says it
-			m.reconfigured = e.Message
-			m.c.cfg.logger.Warn(e.Message)
-		}
+	case isChangeNotice(e):
+		s.p.m.noteChangeLocked(e.Message)
 		return nil
 	case s.ready && e.Bits&wire.ErrorEndsCorr == 0:
 		if s.live && e.Code == wire.CodeNotHeld {

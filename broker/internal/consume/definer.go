@@ -32,6 +32,9 @@ type Definer interface {
 // CatalogDefiner is the Definer of package define.
 type CatalogDefiner interface {
 	Definer
+	// DeclareWaiting is Configure for a member whose filters match no stream. If the result has no ID, as before format 21,
+	// the member declares its consumer in its first partition.
+	DeclareWaiting(ctx context.Context, q *wire.Consume, who Applicant) (_ wire.Stored, changed string, err error)
 	// Change seeks, pauses or removes the consumer with c.ID. After a seek, it returns the partitions that have answered.
 	Change(ctx context.Context, c *api.ConsumerChange, who Applicant) ([]api.ConsumerState, error)
 	// Leave removes a stream from the consumer that reads it under this name, if there is one.

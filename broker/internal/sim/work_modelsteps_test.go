@@ -102,10 +102,7 @@ func (d definition) withSettings() definition {
 
 func (t *team) createConsumer() {
 	d := definition{t.moreFilters(t.moreFilters(nil)), modelSettings{queue: pick(true, false)}}.withSettings()
-	if len(t.reached(d.filters)) == 0 {
-		return
-	}
-	if t.choosesJoin(d.filters) {
+	if len(t.reached(d.filters)) == 0 || t.choosesJoin(d.filters) { // the admin API needs a stream
 		t.changeByJoin(d)
 		return
 	}

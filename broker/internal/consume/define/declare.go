@@ -61,7 +61,7 @@ type declaration struct {
 
 // plan returns the change, or nil if there is none.
 func (x *declaration) plan(ctx context.Context) (*change, error) {
-	if err := x.find(); err != nil {
+	if err := x.find(); err != nil || x.mustWait() {
 		return nil, err
 	}
 	if err := x.merge(); err != nil {
@@ -95,6 +95,9 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 		if err := x.fitPartitions(ctx, c); err != nil {
 			return nil, err
 		}
+	}
+	if x.isWaiting() { // the application may create the stream of the dead letters later too
+		x.q.Join = wire.JoinAdded
 	}
 	if err := settings.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, has, &x.next.Config); err != nil {
 		return nil, err
@@ -131,7 +134,8 @@ func (x *declaration) find() error {
 	for _, c := range table.Named(q.Consumer) {
 		shared := slices.IndexFunc(reached, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
 		included := c.Config.Kind == q.Config.Kind && definitions.Subset(c.Config.Filters, q.Config.Filters)
-		if shared < 0 && !included {
+		waitsForIt := x.isWaiting() && hasAll(c, &q.Config)
+		if shared < 0 && !included && !waitsForIt {
 			continue
 		}
 		if err := authorize(x.who, c); err != nil {
@@ -197,6 +201,9 @@ func (x *declaration) isOlderInstance(ctx context.Context) bool {
 	c := x.old[0]
 	if slices.Equal(x.q.Config.Filters, c.Config.Filters) || !definitions.Subset(x.q.Config.Filters, c.Config.Filters) {
 		return false
+	}
+	if x.isWaiting() { // the others may wait too, so no leader knows them
+		return true
 	}
 	for a := range x.consumers.Led { // spares an older client a survey for each partition
 		if v := a.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {

@@ -31,11 +31,12 @@ type Definer struct {
 	importing sync.Mutex
 	sweeping  sync.Mutex // guards used
 	used      map[uint64]lastUse
+	waiting   waiting
 }
 
 // New returns the Definer of a node. It starts nothing.
 func New(cs *consume.Consumers, ps *peer.Peers) *Definer {
-	d := &Definer{Env: cs.Env, peers: ps, consumers: cs}
+	d := &Definer{Env: cs.Env, peers: ps, consumers: cs, waiting: waiting{byID: make(map[uint64]waiter)}}
 	peer.Handle(ps, peer.AskSurvey, d.answer)
 	return d
 }

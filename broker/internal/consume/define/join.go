@@ -114,8 +114,7 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 	reading, own := table.Reading(q.Consumer, st.ForConsumers()), table.Owner(q.Consumer, q.ID)
 	c, running := cmp.Or(own, reading), q.Join == wire.JoinAgain || q.ID != 0
 	switch {
-	case table.Deleted(q.Consumer, q.ID) && !table.Expired(q.Consumer, q.ID, q.Config.Expire),
-		c == nil && running && q.ID == 0 && q.Config.Expire == 0:
+	case wasRemoved(table, q), c == nil && running && q.ID == 0 && q.Config.Expire == 0:
 		return nil, refuse.Removed(q.Consumer)
 	case c == nil:
 		return nil, nil
@@ -144,6 +143,11 @@ func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who co
 		return nil, nil
 	}
 	return c, nil
+}
+
+// wasRemoved reports whether a client has removed the consumer that q names by its ID.
+func wasRemoved(table *definitions.Table, q *wire.Consume) bool {
+	return table.Deleted(q.Consumer, q.ID) && !table.Expired(q.Consumer, q.ID, q.Config.Expire)
 }
 
 // resumes reports whether q comes from a member of the expired consumer that c replaces.

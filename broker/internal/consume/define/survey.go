@@ -72,6 +72,7 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 	}
 	if q.Idle {
 		out.Idle = d.consumers.Idle()
+		d.waiting.addTo(out.Idle, d.Catalog.State())
 	}
 	return out, nil
 }

@@ -35,6 +35,9 @@ type consumption struct {
 
 // consume serves CONSUME.
 func (s *session) consume(corr uint32, q *wire.Consume) error {
+	if q.Stream == 0 && s.features&wire.FeatureRejoin != 0 {
+		return s.declareWaiting(corr, q)
+	}
 	if err := s.server.Catalog.State().AllRead(cluster.FormatConsumers); err != nil {
 		return err
 	}
@@ -61,18 +64,45 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	return s.later(corr, func(ctx context.Context) (err error) {
 		caller := s.offLoop()
 		if changed, err = a.Configure(ctx, q, caller.Applicant()); changed != "" {
-			changed = fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, changed)
+			changed = joiningChanges(q, changed)
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return env.Concerning(err, about)
 	}, func() {
-		if changed != "" && s.features&wire.FeatureChanges != 0 {
-			s.out = (&wire.Error{Code: wire.CodeConsumerExists, About: about, Message: changed}).AppendFor(s.output(), corr, s.features)
-		}
+		s.tellChange(corr, about, changed)
 		if err := s.join(corr, p, q); err != nil {
 			s.refuseRequest(corr, env.Concerning(err, about))
 		}
 	})
+}
+
+// declareWaiting serves a CONSUME without a stream.
+func (s *session) declareWaiting(corr uint32, q *wire.Consume) error {
+	var stored wire.Stored
+	var changed string
+	about := wire.About{Consumer: q.Consumer}
+	return s.later(corr, func(ctx context.Context) (err error) {
+		caller := s.offLoop()
+		if stored, changed, err = s.server.consumers.InCatalog.DeclareWaiting(ctx, q, caller.Applicant()); changed != "" {
+			changed = joiningChanges(q, changed)
+			caller.Acted(auth.ChangeConsumer, q.Consumer, changed, err)
+		}
+		return env.Concerning(err, about)
+	}, func() {
+		s.tellChange(corr, about, changed)
+		s.out = stored.AppendTo(s.output(), corr)
+	})
+}
+
+func joiningChanges(q *wire.Consume, how string) string {
+	return fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, how)
+}
+
+// tellChange tells a member how it has changed its consumer, if it has.
+func (s *session) tellChange(corr uint32, about wire.About, changed string) {
+	if changed != "" && s.features&wire.FeatureChanges != 0 {
+		s.out = (&wire.Error{Code: wire.CodeConsumerExists, About: about, Message: changed}).AppendFor(s.output(), corr, s.features)
+	}
 }
 
 func aboutConsumer(p *replica.Partition, q *wire.Consume) wire.About {

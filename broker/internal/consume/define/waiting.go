@@ -1,0 +1,105 @@
+package define
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A member whose filters match no stream has no leader to join. It declares its consumer at any node, and repeats that by
+// its ID while it waits, so that the consumer does not expire.
+
+// waitingTime is how long a waiting member counts as present after its request.
+const waitingTime = 10 * time.Second
+
+// waiting has the consumers with an expiry whose members wait for a stream at this node.
+type waiting struct {
+	mu   sync.Mutex
+	byID map[uint64]waiter
+}
+
+type waiter struct {
+	name  string
+	asked time.Time
+}
+
+func (w *waiting) note(c *definitions.Consumer) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c.Config.Expire != 0 {
+		w.byID[c.ID] = waiter{c.Name, time.Now()}
+	}
+}
+
+// addTo adds the waiting members to the result of consume.Consumers.Idle.
+func (w *waiting) addTo(idle map[uint64]time.Duration, state *cluster.State) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for id, m := range w.byID {
+		c := state.Consumers.Owner(m.name, id)
+		if c != nil && time.Since(m.asked) < waitingTime && len(streamsOf(state, c)) == 0 {
+			idle[c.ID] = 0
+		} else {
+			delete(w.byID, id)
+		}
+	}
+}
+
+// DeclareWaiting implements consume.CatalogDefiner.
+func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consume.Applicant) (_ wire.Stored, changed string, err error) {
+	none := wire.Stored{Config: q.Config}
+	if err := settings.Valid(q.Consumer, &q.Config); err != nil || d.Catalog.State().Consumers == nil {
+		return none, "", err
+	}
+	confirming, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	if d.Catalog.Confirm(confirming) != nil {
+		return none, "", &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+			Message: "this node does not reach a majority of the cluster: ask another node"}
+	}
+	defer d.names.Claim(q.Consumer)()
+	table := d.Catalog.State().Consumers
+	c := table.Owner(q.Consumer, q.ID)
+	if wasRemoved(table, q) {
+		return none, "", refuse.Removed(q.Consumer)
+	} else if c == nil {
+		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
+		changed, err = d.declare(ctx, q, who)
+		named := d.Catalog.State().Consumers.Named(q.Consumer)
+		i := slices.IndexFunc(named, func(c *definitions.Consumer) bool { return hasAll(c, &q.Config) })
+		if err != nil || i < 0 {
+			return none, changed, err
+		}
+		c = named[i]
+	}
+	if err := authorize(who, c); err != nil {
+		return none, changed, err
+	}
+	d.waiting.note(c)
+	return wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}, changed, nil
+}
+
+// hasAll reports whether a consumer has the kind and all filters of a member.
+func hasAll(c *definitions.Consumer, member *wire.ConsumerConfig) bool {
+	return c.Config.Kind == member.Kind && definitions.Subset(member.Filters, c.Config.Filters)
+}
+
+// mustWait reports whether a waiting member would replace the filters of a consumer, once they have a stream in common. Only
+// its leaders can tell whether other members need them, and a second consumer with the name would block that stream.
+func (x *declaration) mustWait() bool {
+	return x.isWaiting() && len(x.old) == 0 && slices.ContainsFunc(x.state.Consumers.Named(x.q.Consumer), func(c *definitions.Consumer) bool {
+		return definitions.Overlap(c.Config.Filters, x.q.Config.Filters)
+	})
+}
+
+// isWaiting reports whether the declaration comes from a member without a stream.
+func (x *declaration) isWaiting() bool { return x.q.Member != "" && x.q.Stream == 0 }

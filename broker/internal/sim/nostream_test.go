@@ -1,0 +1,114 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// firstKey returns the key of the next record of a group, or the error, which is that of a context after limit.
+func (w *world) firstKey(c *client.Consumer, limit time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(w.ctx, limit)
+	defer cancel()
+	for r, err := range c.All(ctx) {
+		return string(r.Key), err
+	}
+	panic("All has ended without an error")
+}
+
+// consumerIDs returns the consumers with a name in the current catalog.
+func (w *world) consumerIDs(name string) (ids []uint64) {
+	catalog := w.machines[0].node().Catalog
+	w.ok(catalog.Confirm(w.ctx), "confirm")
+	for _, c := range catalog.State().Consumers.Named(name) {
+		ids = append(ids, c.ID)
+	}
+	return ids
+}
+
+func TestJoinBeforeAnyStream(t *testing.T) {
+	w := newCluster(t, 3)
+	c := w.connect()
+	w.ok(must(c.Consumer(w.ctx, "g", "a.>", client.FromNext())).Close(), "close")
+	w.ok(must(c.Queue(w.ctx, "q", "a.>", client.FromNext(), client.DeadLetter("dead.a"))).Close(), "close")
+	q := must(c.Queue(w.ctx, "q", "a.>", client.MaxDeliveries(7)))
+	if w.ok(q.Close(), "close"); !strings.Contains(q.Changed(), "MaxDeliveries") {
+		t.Errorf("the worker is told %q of its change", q.Changed())
+	}
+	w.create(&adminv1.Stream{Name: "a", Partitions: 3})
+	w.publishRegions(c, "eu0")
+	if key, err := w.firstKey(must(c.Consumer(w.ctx, "g", "a.>", client.FromNext())), time.Minute); key != "eu0" {
+		t.Errorf("the group got %q, %v", key, err)
+	}
+	if jobs, err := must(c.Queue(w.ctx, "q", "a.>", client.FromNext())).Fetch(w.ctx, 1, time.Minute); len(jobs) != 1 {
+		t.Errorf("the queue got %d jobs, %v", len(jobs), err)
+	}
+}
+
+// The older instance must neither remove a filter, nor create a second consumer, which would block the stream.
+func TestRollingDeployBeforeAnyStream(t *testing.T) {
+	w := newCluster(t, 3)
+	c := w.connect()
+	w.ok(must(c.Consumer(w.ctx, "g", "a.eu")).Close(), "close")
+	newer := must(c.Consumer(w.ctx, "g", "a.eu", client.MoreFilters("a.us")))
+	older := must(w.connect().Consumer(w.ctx, "g", "a.eu"))
+	w.create(&adminv1.Stream{Name: "a"})
+	if _, err := w.firstKey(newer, 5*time.Second); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatal(err)
+	}
+	w.ok(older.Close(), "close")
+	w.publishRegions(c, "us0")
+	if key, err := w.firstKey(newer, time.Minute); key != "us0" {
+		t.Errorf("got %q, %v", key, err)
+	}
+}
+
+func TestOtherFilterBeforeAnyStream(t *testing.T) {
+	w := newCluster(t, 1)
+	c := w.connect()
+	w.ok(must(c.Consumer(w.ctx, "g", "a.eu")).Close(), "close")
+	wider := must(c.Consumer(w.ctx, "g", "a.>"))
+	w.create(&adminv1.Stream{Name: "a"})
+	w.publishRegions(c, "us0")
+	if key, err := w.firstKey(wider, time.Minute); key != "us0" {
+		t.Errorf("got %q, %v", key, err)
+	}
+}
+
+func TestWaitingMemberPostponesTheExpiry(t *testing.T) {
+	w := newCluster(t, 3)
+	member := must(w.connect().Consumer(w.ctx, "g", "a.>", client.ExpireAfter(8*time.Second)))
+	before := w.consumerIDs("g")
+	for _, m := range w.machines {
+		m.restart()
+		if _, err := w.firstKey(member, 30*time.Second); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatal(err)
+		}
+	}
+	if after := w.consumerIDs("g"); len(before) != 1 || !slices.Equal(before, after) {
+		t.Fatalf("the consumers were %d, and are %d", before, after)
+	}
+	w.ok(member.Close(), "close")
+	w.until("the expiry", func() bool { return w.consumerIDs("g") == nil })
+}
+
+func TestRemovalEndsAWaitingMember(t *testing.T) {
+	w := newCluster(t, 3)
+	member := must(w.connect().Consumer(w.ctx, "g", "a.>", client.ExpireAfter(time.Hour)))
+	n := w.machines[0].node()
+	removal := &api.ConsumerChange{Name: "g", ID: w.consumerIDs("g")[0], Remove: true}
+	must(n.Consumers.InCatalog.Change(w.ctx, removal, n.Engine.As(auth.Identity{}).Applicant()))
+	if _, err := w.firstKey(member, time.Minute); !errors.Is(err, client.ErrFenced) || w.consumerIDs("g") != nil {
+		t.Errorf("got %v, and the consumers are %d", err, w.consumerIDs("g"))
+	}
+}
