@@ -86,12 +86,24 @@ func (a *Partition) stepLocked(name string) step {
 	case c.Binding == s.binding():
 		s.need = nothing
 	case a.localLocked(c):
+		if a.displacesKafkaLocked(s.to, c) {
+			s.need = importing
+		}
 	case c.Definition == 0 && s.to.Yields(&c.Config, st.ForConsumers(), s.owns):
 		s.need = importing
 	case !s.owns:
 		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)
 	}
 	return s
+}
+
+// displacesKafkaLocked reports whether an import has brought a consumer here that would not serve the Kafka group with its
+// name. Only a client may change a group in that way, so the group becomes a consumer of its own.
+func (a *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.Consumer) bool {
+	st := a.follower.seen.stream.ForConsumers()
+	imported := a.follower.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
+	serves := to.Config.Kind == c.Config.Kind && !definitions.Widens(to.Config.Filters, c.Config.Filters, st)
+	return a.ofKafkaLocked(c) && imported && !serves
 }
 
 func (s *step) binding() consumers.Binding {

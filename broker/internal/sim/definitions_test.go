@@ -349,6 +349,26 @@ func TestMemberContinuesThroughTheImport(t *testing.T) {
 	})
 }
 
+// The copy in stream a has a filter that matches a part of stream b, where a Kafka group has its name.
+func TestImportLeavesAKafkaGroupItsStream(t *testing.T) {
+	w := newUpgradedCluster(t, 3)
+	b := &billing{world: w, c: w.connect()}
+	w.create(&adminv1.Stream{Name: "a"})
+	b.is(b.join("*.x").Close(), nil)
+	w.create(&adminv1.Stream{Name: "b", Partitions: 2})
+	group := w.kafkaMemberAt(w.leaderOfCatalog(), w.connectKafka(), "billing", "b")
+	w.until("a commit", func() bool { return group.commit(3) == nil })
+	b.is(w.admin(w.machines[0], upgradeCluster), nil)
+	w.until("the import has ended", func() bool {
+		table := w.leadersCatalog().Consumers
+		return len(table.Imported)+len(table.Unsurveyed) == 0
+	})
+	if at, err := group.fetch(); at != 3 || err != nil {
+		t.Errorf("the Kafka group is at %d, %v", at, err)
+	}
+	b.is(group.commit(4), nil)
+}
+
 // Node 3 fails after it has agreed to the upgrade.
 func TestCopiesThatReturnAfterTheImport(t *testing.T) {
 	b := newBilling(newUpgradedCluster(t, 3))
