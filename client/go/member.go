@@ -173,12 +173,13 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 // joinExisting joins the partitions that the filters match now. Without one, it only declares the consumer. It asks
 // again if only nodes that are out of date know none.
 func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
+	var refusal *Error
 	for attempt := 0; ; attempt++ {
 		found, doubt := false, false
 		for _, filter := range m.ask.Config.Filters {
 			top, err := m.joinMatching(ctx, filter, start)
 			if err != nil {
-				return err
+				return refusal.explain(ctx, err)
 			}
 			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
@@ -192,14 +193,12 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
 		if err == nil {
 			return nil
 		}
+		errors.As(err, &refusal)
 		if err = m.c.retry(ctx, attempt, false, err); err != nil {
-			return err
+			return refusal.explain(ctx, err)
 		}
 	}
 }
-
-var errNoStreamKnown = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
-	Message: "no node can tell whether a stream matches the filters: is a majority of the nodes running?"}
 
 // joinMatching joins the partitions of the streams that a filter matches now, and returns these streams.
 func (m *member) joinMatching(ctx context.Context, filter string, start wire.Start) (*wire.Topology, error) {

@@ -110,13 +110,16 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 	if err := s.resume(ctx, cfg.positions); err != nil {
 		return nil, err
 	}
+	var refusal *Error
 	for attempt := 0; ; attempt++ {
 		err := s.resolveStart(ctx)
 		if err == nil {
 			break
+		} else if err == errNoStreamKnown {
+			refusal = errNoStreamKnown
 		}
 		if err = c.retry(ctx, attempt, false, err); err != nil {
-			return nil, err
+			return nil, refusal.explain(ctx, err)
 		}
 	}
 	for key, pos := range s.positions.m {

@@ -578,6 +578,10 @@ func (c *Client) metadataOf(ctx context.Context, node uint64, m wire.Metadata) (
 	return c.learn(frames)
 }
 
+// errNoStreamKnown means that only nodes which are out of date have answered, and they know no matching stream.
+var errNoStreamKnown = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
+	Message: "no node can tell whether a stream matches the filters: is a majority of the nodes running?"}
+
 // describe is metadata with the state of each partition from its leader. Only the leader knows everything
 // that is committed, and the node that answers may have no replica at all. If a leader does not answer,
 // describe returns an error and also the topology, which then has the answer of the first node, and no leader for that leader's partitions.
@@ -585,6 +589,9 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 	top, err := c.metadata(ctx, m)
 	if err != nil {
 		return nil, err
+	}
+	if m.Select == wire.SelectFilter && len(top.Streams) == 0 && outOfDate(top) {
+		return top, errNoStreamKnown
 	}
 	m.Create = false
 	seen := map[uint64]bool{0: true}
@@ -647,7 +654,7 @@ func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
 
 // StreamsMatching returns the streams that capture a subject which filter matches. If a partition has a Leader, every
 // record that was acknowledged before the call is below its HighWatermark. The client needs the permission to read
-// filter. Errors: ErrBadName, ErrDenied.
+// filter. Errors: ErrBadName, ErrDenied; ErrNotLeader if the nodes know no such stream, but lack a majority to confirm that.
 func (c *Client) StreamsMatching(ctx context.Context, filter string) ([]Stream, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, publicError(err)
@@ -657,7 +664,7 @@ func (c *Client) StreamsMatching(ctx context.Context, filter string) ([]Stream, 
 
 func (c *Client) describeAll(ctx context.Context, m wire.Metadata) ([]Stream, error) {
 	top, err := c.describe(ctx, m)
-	if top == nil {
+	if top == nil || err == errNoStreamKnown {
 		return nil, err
 	}
 	out := make([]Stream, len(top.Streams))

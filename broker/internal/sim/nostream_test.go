@@ -102,6 +102,25 @@ func TestWaitingMemberPostponesTheExpiry(t *testing.T) {
 	w.until("the expiry", func() bool { return w.consumerIDs("g") == nil })
 }
 
+// The only node that is left cannot know whether the others have created a stream.
+func TestNoStreamIsNoAnswerWithoutAMajority(t *testing.T) {
+	w := newCluster(t, 3)
+	c := w.connectOnlyTo(w.machines[2])
+	w.machines[0].kill()
+	w.machines[1].kill()
+	for name, call := range map[string]func(context.Context) error{
+		"StreamsMatching": func(ctx context.Context) error { _, err := c.StreamsMatching(ctx, "a.>"); return err },
+		"Subscribe":       func(ctx context.Context) error { _, err := c.Subscribe(ctx, "a.>", client.FromNext()); return err },
+		"Consumer":        func(ctx context.Context) error { _, err := c.Consumer(ctx, "g", "a.>"); return err },
+	} {
+		ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
+		if err := call(ctx); !errors.Is(err, client.ErrNotLeader) {
+			t.Errorf("%s: got %v, want ErrNotLeader", name, err)
+		}
+		cancel()
+	}
+}
+
 func TestRemovalEndsAWaitingMember(t *testing.T) {
 	w := newCluster(t, 3)
 	member := must(w.connect().Consumer(w.ctx, "g", "a.>", client.ExpireAfter(time.Hour)))
