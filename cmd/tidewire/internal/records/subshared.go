@@ -43,13 +43,12 @@ func (v *sub) checkShared(c *cobra.Command) error {
 
 // readShared prints records as a member of a consumer or queue. The filters are sorted.
 func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []string, start client.Start, write func([]byte, *client.Record) []byte) error {
+	old := v.existing(ctx, cl, filters)
 	asking, cancel := v.Request(ctx)
 	defer cancel()
 	named, more := strings.Join(filters, " and "), client.MoreFilters(filters[1:]...)
-	var old *adminv1.Consumer
 	err := v.checkSharedOffset(asking, cl, filters)
 	if err == nil {
-		old = v.existing(asking, cl, filters)
 		err = checkFilters(old, filters)
 	}
 	var records iter.Seq2[client.Record, error]
@@ -108,6 +107,8 @@ func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters 
 // existing returns the consumer that the command is about to join, or nil if it is new or the admin API does not tell.
 // If several consumers have the name, it chooses one whose stream the filters select.
 func (v *sub) existing(ctx context.Context, cl *client.Client, filters []string) *adminv1.Consumer {
+	ctx, cancel := v.Request(ctx) // a partitioned node can use all of it, and the join then tries another node
+	defer cancel()
 	one, err := v.Consumer(ctx, "", cmp.Or(v.as, v.queue))
 	switch {
 	case err != nil, diagnose.ReadsNoStream(one): // the join says what is wrong; without a stream, there are no offsets to protect
