@@ -145,7 +145,7 @@ var wireEntries = []Entry{
 	{Wire(64), "no longer a member",
 		"A member of a consumer group has lost its membership: nothing arrived from it during its session time, another client uses its name, " +
 			"or an operator moved or removed the consumer.",
-		"Clients join again by themselves. If the error remains, look for two clients with the same member name."},
+		"Clients join again by themselves, unless the consumer was removed. If the error remains, look for two clients with the same member name."},
 	{Wire(65), "the consumer has another kind",
 		"A consumer has this name, and the request does not fit it. It has another kind, its members have other filters or lack a permission, " +
 			"or it would read one stream together with another consumer of that name.",
