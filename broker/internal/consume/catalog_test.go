@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -49,6 +51,34 @@ func TestCatalogChangesOnlyWhatIsAuthorized(t *testing.T) {
 	denied := consume.Applicant{May: func(auth.Action, string, ...string) error { return auth.ErrDenied }}
 	if _, err := s.node.Definer.Change(t.Context(), &remove, denied); !errors.Is(err, auth.ErrDenied) {
 		t.Error(err)
+	}
+}
+
+// Each of the consumers has the id of a stream, and the guest may not see the last of these.
+func TestRemovalByIDNeedsNoOtherPermission(t *testing.T) {
+	s := startTeams(t)
+	hidden := CreateOn(t, s.node, cluster.StreamSpec{Name: "hidden"})
+	for i := range hidden.ID {
+		PutConsumer(t, s.node, s.jobs.ID, fmt.Sprint("c", i+1), Positions("jobs.public"))
+	}
+	request := &adminv1.DeleteStreamConsumerRequest{Consumer: fmt.Sprint("c", hidden.ID), ConsumerId: hidden.ID}
+	if _, err := adminv1.NewConsumerServiceClient(s.grpc("guest")).DeleteStreamConsumer(Short(t), request); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestJoinWithoutAStreamNeedsPermissions(t *testing.T) {
+	s := startTeams(t)
+	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.public"))
+	if _, err := s.join(s.client("team"), "workers", "later.public", client.MoreFilters("later.secret")); err != nil {
+		t.Fatal(err)
+	}
+	guest := s.client("guest")
+	if _, err := s.join(guest, "workers", "later.public", client.MaxDeliveries(1)); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("joining a wider queue: %v", err)
+	}
+	if _, err := s.join(guest, "own", "later.public", client.DeadLetter("dead.secret")); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("with another team's dead-letter subject: %v", err)
 	}
 }
 

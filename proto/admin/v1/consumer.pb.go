@@ -1531,7 +1531,7 @@ type DeleteStreamConsumerRequest struct {
 	// Name of the stream.
 	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
 	// Instead of a stream: remove the consumer with this id from all its streams.
-	Id            uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	ConsumerId    uint64 `protobuf:"varint,3,opt,name=consumer_id,json=consumerId,proto3" json:"consumer_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1580,9 +1580,9 @@ func (x *DeleteStreamConsumerRequest) GetStream() string {
 	return ""
 }
 
-func (x *DeleteStreamConsumerRequest) GetId() uint64 {
+func (x *DeleteStreamConsumerRequest) GetConsumerId() uint64 {
 	if x != nil {
-		return x.Id
+		return x.ConsumerId
 	}
 	return 0
 }
@@ -2222,11 +2222,12 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\aat_most\x18\a \x01(\bR\x06atMost\"3\n" +
 	"\x15DeleteConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\"\x18\n" +
-	"\x16DeleteConsumerResponse\"a\n" +
+	"\x16DeleteConsumerResponse\"r\n" +
 	"\x1bDeleteStreamConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
-	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x04R\x02id\"\x1e\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x1f\n" +
+	"\vconsumer_id\x18\x03 \x01(\x04R\n" +
+	"consumerId\"\x1e\n" +
 	"\x1cDeleteStreamConsumerResponse\"\xa1\x01\n" +
 	"\x16RedriveConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +

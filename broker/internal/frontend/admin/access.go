@@ -127,7 +127,8 @@ func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
 	return s.node.Sees(calls.Caller(ctx))
 }
 
-// authorize returns an error if the caller may not use the method on the stream that the request names.
+// authorize returns an error if the caller may not use the method on the stream that the request names. In a request,
+// a numeric field "id" must be that of a stream.
 func (s *Server) authorize(id *auth.Identity, method string, request any) error {
 	action, known := access[method]
 	if !known {

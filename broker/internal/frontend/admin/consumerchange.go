@@ -238,12 +238,12 @@ func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStre
 		return nil, err
 	}
 	change, st := api.ConsumerChange{Name: r.Consumer, Remove: true}, s.node.State().Stream(r.Stream)
-	switch i := slices.IndexFunc(n.defined, func(c *definitions.Consumer) bool { return c.ID == r.Id }); {
-	case r.Id != 0 && r.Stream != "":
-		return nil, badField("id", "excludes stream")
-	case r.Id != 0 && i < 0:
-		return nil, s.notFound(ctx, fmt.Sprintf("%s with the id %d", r.Consumer, r.Id), "", nil)
-	case r.Id != 0:
+	switch i := slices.IndexFunc(n.defined, func(c *definitions.Consumer) bool { return c.ID == r.ConsumerId }); {
+	case r.ConsumerId != 0 && r.Stream != "":
+		return nil, badField("consumer_id", "excludes stream")
+	case r.ConsumerId != 0 && i < 0:
+		return nil, s.notFound(ctx, fmt.Sprintf("%s with the id %d", r.Consumer, r.ConsumerId), "", nil)
+	case r.ConsumerId != 0:
 		n = n.only(n.defined[i])
 	case n.in(st).empty():
 		return nil, badField("stream", "no partition of this stream that answers has the consumer")

@@ -92,7 +92,7 @@ func joinConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (er
 func removeConsumers(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
 	return cn.Consumers(ctx, what, func(ctx context.Context, api adminv1.ConsumerServiceClient) (err error) {
 		if s.ByID {
-			_, err = api.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: s.Name, Id: s.Removed[0].Id})
+			_, err = api.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: s.Name, ConsumerId: s.Removed[0].Id})
 		} else {
 			_, err = api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: s.Name})
 		}

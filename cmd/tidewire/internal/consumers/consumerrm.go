@@ -70,7 +70,7 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 			}
 			err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 				if stream != "" || id != 0 {
-					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream, Id: id})
+					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream, ConsumerId: id})
 					return err
 				}
 				_, err := s.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: one.Name})
