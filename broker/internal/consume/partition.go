@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/internal/namelock"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -23,7 +24,7 @@ type Partition struct {
 
 	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
 	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
-	Names
+	namelock.Names
 
 	caughtUp atomic.Int32 // queues that wait for later records
 	waking   atomic.Bool  // a goroutine is about to wake them

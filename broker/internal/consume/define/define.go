@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/internal/namelock"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -27,7 +28,7 @@ type Definer struct {
 	peers     *peer.Peers
 	consumers *consume.Consumers
 
-	names     consume.Names // a member of an older client declares its consumer in all partitions at once
+	names     namelock.Names // a member of an older client declares its consumer in all partitions at once
 	importing sync.Mutex
 	sweeping  sync.Mutex // guards used
 	used      map[uint64]lastUse

@@ -1,4 +1,5 @@
-package consume
+// Package namelock orders the requests that create or change consumers with the same name.
+package namelock
 
 import "sync"
 
