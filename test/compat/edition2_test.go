@@ -91,6 +91,10 @@ func (f *fixture) checkWorkQueue(hasConsumers bool) {
 		_, data := ask("$JS.API.CONSUMER.MSG.NEXT.tasks.doer", `{"batch":1,"expires":30000000000}`)
 		f.same("the next message of the NATS worker", data, want)
 	}
+	// The queue has passed the deleted task 6, and stores that a moment later. With task 4, two are then done.
+	for ctx := harness.Context(f.t); decode[storedConsumer](f, "consumer", "show", "tasks.doer").Partitions[0].Above != 2; {
+		f.must(ctx.Err())
+	}
 }
 
 func (f *fixture) checkAutopilot() {
