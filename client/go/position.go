@@ -104,13 +104,27 @@ func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *
 	return p.Offset, nil
 }
 
-// awaitRestore waits while a running restore has not reached p. Until then, the nodes have a read there try again.
+// restorePoll is how often the client asks whether a restore has reached an offset.
+const restorePoll = time.Second / 2
+
+// awaitRestore waits while a running restore has not reached p.
 func (c *Client) awaitRestore(ctx context.Context, st *stream, filter string, p *Position) error {
-	err := c.checkNotBeyond(ctx, partitionKey{st.id, p.Partition}, filter, p.Offset)
-	if _, answered := unreadableUntil(err); answered {
-		return nil
+	for {
+		err := c.checkNotBeyond(ctx, partitionKey{st.id, p.Partition}, filter, p.Offset)
+		if _, answered := unreadableUntil(err); !answered {
+			return err
+		} else if !notRestoredYet(err) {
+			return nil
+		}
+		if err := c.pause(ctx, restorePoll); err != nil {
+			return err
+		}
 	}
-	return err
+}
+
+func notRestoredYet(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Detail == wire.DetailRestoring
 }
 
 // unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can continue.
@@ -196,7 +210,7 @@ func (c *Client) findSeen(ctx context.Context, st *stream, filter string, p *Pos
 	}
 	q := wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1, Filter: filter}
 	got, err := c.read(ctx, st, &q)
-	if err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen { // the replica may only lag
+	if mayLag := err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen; mayLag || notRestoredYet(err) {
 		q.Read = wire.ReadLinearizable
 		if err = c.awaitRestore(ctx, st, filter, p); err == nil {
 			got, err = c.read(ctx, st, &q)

@@ -19,13 +19,15 @@ func TestSavedPositionAtReplicaThatLags(t *testing.T) {
 			p.metadata(orders(1))
 			corr, _ := p.fetch()
 			p.send(recordsFrame(corr, 0, 41, 41))
+			corr, _ = p.fetch() // no restore runs
+			p.send(recordsFrame(corr, 0, 42, 42))
 			corr, m := p.fetch()
 			if m.Read != wire.ReadLinearizable || m.Start.Value != 41 {
 				t.Fatalf("FETCH %+v", m)
 			}
 			if lost {
 				p.send(recordsFrame(corr, 0, 41, 41))
-				for range 2 { // where to continue, at any replica and at a current one
+				for range 3 { // where to continue at any replica, whether a restore runs, and where at a current replica
 					corr, _ = p.fetch()
 					p.send(recordsFrame(corr, 0, 41, 41))
 				}

@@ -28,6 +28,7 @@ const (
 	DetailNoLeader       Detail = "NO_LEADER"       // no leader has answered the node
 	DetailNeverDue       Detail = "NEVER_DUE"       // the record would be gone before its delay ends
 	DetailBeyondEnd      Detail = "BEYOND_END"      // the offset is above the high watermark
+	DetailRestoring      Detail = "RESTORING"       // a running restore has not reached the offset
 	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the token was valid once
 	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
 )

@@ -132,7 +132,7 @@ func (p *Partition) Lags(start wire.Start) bool {
 	case wire.FromNext, wire.FromLast, wire.FromTime: // this replica may lack the record of that time
 		return true
 	case wire.FromOffset:
-		return start.Value > p.High() && !p.AwaitsRestore(start)
+		return start.Value > p.High()
 	}
 	return false
 }

@@ -115,6 +115,10 @@ func (p *Partition) DeletedError(at uint64) error {
 
 // BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the watermark.
 func (p *Partition) BeyondError(offset, high uint64) error {
+	if p.Stream().FromBackup() {
+		return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailRestoring), Message: fmt.Sprintf(
+			"%v is being restored from a backup, which has reached offset %d, and may end before %d", p, high, offset)}
+	}
 	return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
 		Message: fmt.Sprintf("%v: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", p, offset, high)}
 }

@@ -84,8 +84,6 @@ func TestReadersWaitForARestore(t *testing.T) {
 			restore := w.beginRestore(c, start, 3, 2)
 			ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 			defer cancel()
-			kafka := w.connectKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"a": {0: kgo.NewOffset().At(3)}}))
-			defer kafka.Close()
 			readers := map[string]func() (uint64, error){
 				"saved position": func() (uint64, error) {
 					s, err := c.Subscribe(ctx, "*.eu", client.FromPositions(saved))
@@ -96,20 +94,6 @@ func TestReadersWaitForARestore(t *testing.T) {
 				},
 				"FirstUnread": func() (uint64, error) {
 					return c.FirstUnread(ctx, "a.eu", "a", 0, 3, time.UnixMilli(saved[0].SeenTime))
-				},
-				"Fetch": func() (uint64, error) {
-					got, err := c.Fetch(ctx, "a", 0, client.FromOffset(3), client.MaxWait(20*time.Second))
-					if err != nil || len(got.Records) == 0 {
-						return 0, err
-					}
-					return got.Records[0].Offset, nil
-				},
-				"Kafka": func() (uint64, error) {
-					got := kafka.PollRecords(ctx, 1)
-					if got.NumRecords() == 0 {
-						return 0, got.Err()
-					}
-					return uint64(got.Records()[0].Offset), nil
 				},
 			}
 			for i, s := range running {
@@ -127,6 +111,27 @@ func TestReadersWaitForARestore(t *testing.T) {
 			w.publishRegions(c, "eu3")
 			all.Wait()
 		})
+	}
+}
+
+// A reader that polls has only an offset. If it waited, new records could pass that offset without its notice.
+func TestFetchIsToldOfARestore(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a"})
+	c := w.connect()
+	w.publishRegions(c, "eu0 eu1 eu2")
+	restore := w.beginRestore(c, 0, 2, 3)
+	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+	defer cancel()
+	if _, err := c.Fetch(ctx, "a", 0, client.FromOffset(3)); !errors.Is(err, client.ErrOffsetRange) || err.(*client.Error).Detail != wire.DetailRestoring {
+		t.Errorf("got %v, want ErrOffsetRange during a restore", err)
+	}
+	kafka := w.connectKafka(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"a": {0: kgo.NewOffset().At(3)}}))
+	defer kafka.Close()
+	restore.finish()
+	w.publishRegions(c, "eu3 eu4")
+	if got := kafka.PollRecords(ctx, 1).Records(); len(got) == 0 || got[0].Offset > 2 {
+		t.Error("the Kafka reader has skipped the first new record")
 	}
 }
 

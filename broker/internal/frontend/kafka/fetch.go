@@ -97,9 +97,6 @@ func (f *fetching) locate() {
 		}
 		s.part.Traffic.Read()
 		f.client.Note(roster.Use{Kind: roster.Fetch, Stream: s.topic})
-		if int64(s.start) > 0 && s.part.AwaitsRestore(wire.Start{From: wire.FromOffset, Value: s.start}) {
-			continue // the client waits as at the end of the log
-		}
 		if s.start < s.part.Start() || s.start > s.part.High() {
 			unsure = append(unsure, s)
 		}

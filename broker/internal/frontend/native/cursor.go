@@ -86,9 +86,11 @@ const announceEvery = 1 << 16
 
 func (c *cursor) readable() bool { return c.next < c.part.High() }
 
-// beyondEnd reports whether the cursor is above the high watermark, and no restore can still reach it.
+// beyondEnd reports whether the cursor is above the high watermark, and does not wait there for a restore.
 func (c *cursor) beyondEnd() bool {
-	return !c.part.AwaitsRestore(c.resumeStart()) && c.next > c.part.High()
+	_, subscribes := c.sink.(*subscription)
+	waits := subscribes && c.part.AwaitsRestore(c.resumeStart())
+	return !waits && c.next > c.part.High()
 }
 
 // resumeStart is where another cursor would go on.

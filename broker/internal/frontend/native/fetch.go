@@ -48,9 +48,6 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	p.Traffic.Read()
 	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
-	case p.AwaitsRestore(q.Start):
-		again := p.NotRestoredError(q.Start.Value)
-		return s.later(corr, p.Confirm, func() { s.refuseRequest(corr, again) }) // a partitioned replica sends the client away
 	case (q.Latest > 0 || q.Newest) && s.reads.Delay(quota.Read) > 0: // these have no cursor that could wait
 		return s.fetchLater(corr, *q)
 	case q.Latest > 0:

@@ -127,7 +127,7 @@ func (srv *Server) lagging(q *wire.Subscribe, all map[replica.Key]*replica.Parti
 		if !given {
 			start = q.Start
 		}
-		if p.MayLag() && p.Lags(start) && env.Overlaps(p.Stream(), q.Filter) {
+		if p.MayLag() && p.Lags(start) && !p.AwaitsRestore(start) && env.Overlaps(p.Stream(), q.Filter) {
 			found = append(found, p)
 		}
 	}
