@@ -65,6 +65,7 @@ func (s *State) fitConsumers(st *Stream) error {
 	case s.Streams[st.ID] == nil:
 		s.Consumers = s.Consumers.Purged(st.ID)
 	case st.Deleted == 0:
+		s.Consumers = s.Consumers.Settle(st.ForConsumers(), st.FromBackup())
 		return s.Consumers.Admits(st.ForConsumers())
 	}
 	return nil

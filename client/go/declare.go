@@ -98,6 +98,7 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 	if q.Shared = features&wire.FeatureRejoin != 0; !q.Shared {
 		q.Rebalance = 0
 	}
+	p.afterWaiting = q.ID != 0 && !m.joined
 	p.kind.ask(&q)
 	return q
 }

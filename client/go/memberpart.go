@@ -17,15 +17,16 @@ type memberPart struct {
 	kind   partKind
 
 	// Guarded by member.mu.
-	session    *memberSession // nil: none at present
-	opening    bool
-	since      time.Time // when it last began to open a session
-	waits      time.Time // since when mayJoinLocked has said no
-	gone       bool      // the partition does not exist any more
-	join       wire.Join // of the next CONSUME
-	floor      uint64    // the committed offset, as a leader has last told it
-	valid      uint64    // all records below floor were stored by this time, Unix ms
-	consumerID uint64    // to which floor belongs; see wire.Stored
+	session      *memberSession // nil: none at present
+	opening      bool
+	since        time.Time // when it last began to open a session
+	waits        time.Time // since when mayJoinLocked has said no
+	gone         bool      // the partition does not exist any more
+	join         wire.Join // of the next CONSUME
+	floor        uint64    // the committed offset, as a leader has last told it
+	valid        uint64    // all records below floor were stored by this time, Unix ms
+	consumerID   uint64    // to which floor belongs; see wire.Stored
+	afterWaiting bool      // its last CONSUME had the ID from declareWaiting
 
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
 	// while it is above floor.
@@ -114,6 +115,9 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 	case e.Code == wire.CodeUnknownStream, e.Code == wire.CodeUnknownPart:
 		p.goneLocked(unknownStream("stream %s was deleted", p.stream.name))
 		return 0, "", false
+	case e.Code == wire.CodeConsumerExists && p.afterWaiting:
+		p.m.declareAgainLocked()
+		return 0, "", true
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
 		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
 		return lookInterval, "", true

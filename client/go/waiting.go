@@ -47,7 +47,19 @@ func (m *member) declareWaiting(ctx context.Context) error {
 	return nil
 }
 
-// renewWaiting calls declareWaiting for the members that have a consumer in the catalog, and no partition.
+// declareAgainLocked has a member declare its consumer in its first partition. While it waited, no leader knew of it, so
+// another consumer with its name may have got the stream.
+func (m *member) declareAgainLocked() {
+	if m.joined {
+		return
+	}
+	m.stored, m.id, m.revision = m.ask.Config, 0, 0
+	for _, p := range m.parts {
+		p.join = m.firstJoin
+	}
+}
+
+// renewWaiting calls declareWaiting for the members without a partition.
 func (c *Client) renewWaiting() {
 	c.mu.Lock()
 	members := slices.Collect(maps.Keys(c.members))
@@ -55,7 +67,8 @@ func (c *Client) renewWaiting() {
 	members = slices.DeleteFunc(members, func(m *member) bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return m.id == 0 || m.err != nil || len(m.parts) > 0
+		declaredInPartitions := m.id == 0 && m.joined // a second declaration could undo a change
+		return !m.begun || m.err != nil || len(m.parts) > 0 || declaredInPartitions
 	})
 	ctx, cancel := context.WithTimeout(c.ctx, lookInterval)
 	defer cancel()

@@ -110,6 +110,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		for i := range c.Moves {
 			c.Moves[i].Revision = cmp.Or(c.Moves[i].Revision, t.Last)
 		}
+		c.Provisional = c.Provisional && !c.readsAny(living)
 		named = append(named, &c)
 	}
 	removed := false
@@ -132,7 +133,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 			return ErrCollision(e.Name, st.Name)
 		}
 	}
-	return nil
+	return checkProvisional(named)
 }
 
 // noteRemoval notes a removal also if the consumer has no expiry, because a member may know one from an earlier revision.

@@ -289,6 +289,18 @@ func TestCededStreamReturns(t *testing.T) {
 	}
 }
 
+func TestProvisionalConsumerYieldsToABackup(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	q := &wire.Consume{Consumer: "w", Member: "m", Config: Positions("b.x")}
+	if _, _, err := n.Definer.DeclareWaiting(t.Context(), q, Operator(n).Applicant()); err != nil {
+		t.Fatal(err)
+	}
+	if b := restoring(t, n, "b", Positions("b.>"))(); b.Floor != 5 || b.Config.Filters[0] != "b.>" {
+		t.Errorf("b has %q at %d", b.Config.Filters, b.Floor)
+	}
+}
+
 // The backup of stream b is older than the filter of the consumer.
 func TestRestoreChangesNoConsumerInUse(t *testing.T) {
 	t.Parallel()

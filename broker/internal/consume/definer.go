@@ -32,7 +32,7 @@ type Definer interface {
 // CatalogDefiner is the Definer of package define.
 type CatalogDefiner interface {
 	Definer
-	// DeclareWaiting is Configure for a member whose filters match no stream. If the result has no ID, as before format 21,
+	// DeclareWaiting is Configure for a member whose filters match no stream. Before format 21, the result has no ID, and
 	// the member declares its consumer in its first partition.
 	DeclareWaiting(ctx context.Context, q *wire.Consume, who Applicant) (_ wire.Stored, changed string, err error)
 	// Change seeks, pauses or removes the consumer with c.ID. After a seek, it returns the partitions that have answered.

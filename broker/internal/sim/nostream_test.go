@@ -73,16 +73,46 @@ func TestRollingDeployBeforeAnyStream(t *testing.T) {
 	}
 }
 
-func TestOtherFilterBeforeAnyStream(t *testing.T) {
-	w := newCluster(t, 1)
-	c := w.connect()
-	w.ok(must(c.Consumer(w.ctx, "g", "a.eu")).Close(), "close")
-	wider := must(c.Consumer(w.ctx, "g", "a.>"))
-	w.create(&adminv1.Stream{Name: "a"})
-	w.publishRegions(c, "us0")
-	if key, err := w.firstKey(wider, time.Minute); key != "us0" {
-		t.Errorf("got %q, %v", key, err)
+// A second member with the name has another filter, and stops before the stream exists.
+func TestMistypedFilterBeforeAnyStream(t *testing.T) {
+	for _, order := range []string{"a.ue a.eu", "a.eu a.ue", "a.> a.eu", "a.eu a.>"} {
+		t.Run(order, func(t *testing.T) {
+			w := newCluster(t, 3)
+			c := w.connect()
+			var running *client.Consumer
+			for filter := range strings.FieldsSeq(order) {
+				if member := must(c.Consumer(w.ctx, "g", filter, client.FromNext())); filter == "a.eu" {
+					running = member
+				} else {
+					w.ok(member.Close(), "close")
+				}
+			}
+			w.create(&adminv1.Stream{Name: "a", Partitions: 6})
+			w.publishRegions(c, "us0 eu0")
+			if key, err := w.firstKey(running, time.Minute); key != "eu0" {
+				t.Errorf("got %q, %v", key, err)
+			}
+		})
 	}
+}
+
+func TestReplacedFilterBeforeAnyStream(t *testing.T) {
+	w := newCluster(t, 1)
+	b := &billing{world: w, c: w.connect()}
+	b.drains("a.x b.x", "", client.FromNext())
+	b.drains("a.x c.x", "", client.FromNext())
+	for _, name := range []string{"a", "b", "c"} {
+		w.create(&adminv1.Stream{Name: name})
+	}
+	b.put("a.x1 b.x1 c.x1")
+	b.drains("a.x c.x", "a.x1 c.x1", client.FromNext())
+}
+
+func TestWaitingMemberThroughTheUpgrade(t *testing.T) {
+	w := newUpgradedCluster(t, 3)
+	must(w.connect().Consumer(w.ctx, "g", "a.>"))
+	w.ok(w.admin(w.machines[0], upgradeCluster), "upgrade")
+	w.until("the consumer", func() bool { return w.consumerIDs("g") != nil })
 }
 
 func TestWaitingMemberPostponesTheExpiry(t *testing.T) {

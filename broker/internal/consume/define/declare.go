@@ -61,7 +61,7 @@ type declaration struct {
 
 // plan returns the change, or nil if there is none.
 func (x *declaration) plan(ctx context.Context) (*change, error) {
-	if err := x.find(); err != nil || x.mustWait() {
+	if err := x.find(); err != nil {
 		return nil, err
 	}
 	if err := x.merge(); err != nil {
@@ -129,17 +129,25 @@ func (x *declaration) find() error {
 		}
 		return authorize(x.who, x.old[0])
 	}
+	if c := withAll(table, q); c != nil && x.isWaiting() {
+		x.old = append(x.old, c)
+		return authorize(x.who, c)
+	}
 	reached := streamsOf(x.state, &definitions.Consumer{Config: q.Config})
 	var collision error
+	var provisional []*definitions.Consumer // these collide with none, and come last
 	for _, c := range table.Named(q.Consumer) {
 		shared := slices.IndexFunc(reached, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
 		included := c.Config.Kind == q.Config.Kind && definitions.Subset(c.Config.Filters, q.Config.Filters)
-		waitsForIt := x.isWaiting() && hasAll(c, &q.Config)
-		if shared < 0 && !included && !waitsForIt {
+		if shared < 0 && !included {
 			continue
 		}
 		if err := authorize(x.who, c); err != nil {
 			return err
+		}
+		if c.Provisional {
+			provisional = append(provisional, c)
+			continue
 		}
 		if !definitions.Overlap(c.Config.Filters, q.Config.Filters) {
 			collision = definitions.ErrCollision(c.Name, reached[shared].Name)
@@ -148,9 +156,10 @@ func (x *declaration) find() error {
 			x.old[0], x.old[len(x.old)-1] = c, x.old[0]
 		}
 	}
-	if len(x.old) > 1 {
+	if len(x.old) > 1 && collision != nil {
 		return collision
 	}
+	x.old = append(x.old, provisional...)
 	return nil
 }
 
@@ -170,7 +179,7 @@ func (x *declaration) merge() error {
 	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
 		q.Start = wire.Start{From: wire.FromFirst}
 	}
-	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID}
+	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID, Provisional: x.isWaiting()}
 	if len(x.old) > 0 {
 		has := &x.old[0].Config
 		if x.next = x.old[0].Next(); q.Config.Filters != nil {

@@ -50,7 +50,8 @@ func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consu
 func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []string) error {
 	state, arriving, mayHideGroup := d.Catalog.State(), make(map[string]bool), false
 	for c := range state.Consumers.All {
-		if c.Reads(definitions.Stream{ID: st.ID, Subjects: added}) && !c.Reads(st.ForConsumers()) {
+		cedes := c.Provisional && reading(state, c.Name, st) != nil
+		if c.Reads(definitions.Stream{ID: st.ID, Subjects: added}) && !c.Reads(st.ForConsumers()) && !cedes {
 			arriving[c.Name], mayHideGroup = true, mayHideGroup || state.KafkaGroups[c.Name] != nil
 		}
 	}

@@ -1,6 +1,7 @@
 package define
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -74,12 +75,9 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)
-		named := d.Catalog.State().Consumers.Named(q.Consumer)
-		i := slices.IndexFunc(named, func(c *definitions.Consumer) bool { return hasAll(c, &q.Config) })
-		if err != nil || i < 0 {
-			return none, changed, err
+		if c = withAll(d.Catalog.State().Consumers, q); err != nil || c == nil {
+			return none, changed, cmp.Or(err, errChanged(q.Consumer))
 		}
-		c = named[i]
 	}
 	if err := authorize(who, c); err != nil {
 		return none, changed, err
@@ -88,17 +86,14 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	return wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}, changed, nil
 }
 
-// hasAll reports whether a consumer has the kind and all filters of a member.
-func hasAll(c *definitions.Consumer, member *wire.ConsumerConfig) bool {
-	return c.Config.Kind == member.Kind && definitions.Subset(member.Filters, c.Config.Filters)
-}
-
-// mustWait reports whether a waiting member would replace the filters of a consumer, once they have a stream in common. Only
-// its leaders can tell whether other members need them, and a second consumer with the name would block that stream.
-func (x *declaration) mustWait() bool {
-	return x.isWaiting() && len(x.old) == 0 && slices.ContainsFunc(x.state.Consumers.Named(x.q.Consumer), func(c *definitions.Consumer) bool {
-		return definitions.Overlap(c.Config.Filters, x.q.Config.Filters)
-	})
+// withAll returns the newest consumer that has the name, the kind and all filters of a member, or nil.
+func withAll(table *definitions.Table, q *wire.Consume) *definitions.Consumer {
+	for _, c := range slices.Backward(table.Named(q.Consumer)) {
+		if c.Config.Kind == q.Config.Kind && definitions.Subset(q.Config.Filters, c.Config.Filters) {
+			return c
+		}
+	}
+	return nil
 }
 
 // isWaiting reports whether the declaration comes from a member without a stream.
