@@ -32,6 +32,7 @@ type team struct {
 	created          int            // streams so far
 	members, fenced  []*teamMember
 	conns            map[*machine]*grpc.ClientConn
+	beforeUpgrade    bool // a consumer needs a stream
 	calm             bool // the faults have ended, so each change takes effect at once
 }
 
@@ -39,7 +40,9 @@ type team struct {
 func (r *trial) modelWork() {
 	teams := []*team{r.newTeam("red"), r.newTeam("blue")}
 	if r.upgraded { // the model describes format 21, which takes over the consumers that exist
+		teams[0].beforeUpgrade = true
 		teams[0].createConsumer()
+		teams[0].beforeUpgrade = false
 		r.await("upgrade", patience, func() error { return r.admin(r.machines[0], upgradeCluster) })
 		time.Sleep(3 * time.Second)
 	}
@@ -92,6 +95,11 @@ func (t *team) finish() {
 	for i := 0; i < 4 && !t.t.Failed(); i++ {
 		t.step()
 	}
+	for t.now().exists() && len(t.reached(t.now().filters)) == 0 && !t.t.Failed() { // it must get all of a later stream
+		t.deleteStream()
+		t.addStream()
+		t.publish()
+	}
 	if t.catchUp(); t.now().exists() && !t.t.Failed() {
 		t.shareName()
 		t.deleteConsumer()
@@ -106,7 +114,7 @@ func (t *team) catchUp() {
 	}
 	t.until("complete lag", func() bool { t.compare(); return !t.now().heard.Equal(notYet) })
 	for _, m := range t.fenced {
-		t.until("end of a deleted consumer's member", func() bool { return m.ended || len(t.reached(m.filters)) == 0 })
+		t.until("end of a deleted consumer's member", func() bool { return m.ended })
 	}
 	if t.now().paused {
 		t.switchPause()

@@ -102,7 +102,11 @@ func (d definition) withSettings() definition {
 
 func (t *team) createConsumer() {
 	d := definition{t.moreFilters(t.moreFilters(nil)), modelSettings{queue: pick(true, false)}}.withSettings()
-	if len(t.reached(d.filters)) == 0 || t.choosesJoin(d.filters) { // the admin API needs a stream
+	waits := len(t.reached(d.filters)) == 0
+	if waits && (t.beforeUpgrade || pick(true, true, false)) { // most consumers are to have records
+		return
+	}
+	if waits || t.choosesJoin(d.filters) { // the admin API needs a stream
 		t.changeByJoin(d)
 		return
 	}
