@@ -114,7 +114,7 @@ func memberName(application string) string {
 	return fmt.Sprintf("%.200s/%d/%08x", host, os.Getpid(), rand.Uint32())
 }
 
-// join makes the member known to the leaders. It returns when the first of them has accepted it, or when there is no partition yet.
+// join makes the member known to the leaders. It returns when the first of them has accepted it, or when it waits for a stream.
 func (m *member) join(ctx context.Context, start wire.Start) error {
 	c := m.c
 	c.mu.Lock()
@@ -131,7 +131,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		c.wg.Go(c.followStreams)
 	}
 	c.mu.Unlock()
-	if err := m.joinExisting(ctx, start); err != nil {
+	waits, err := m.joinExisting(ctx, start)
+	if err != nil {
 		m.end(err)
 		return err
 	}
@@ -145,13 +146,25 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	for _, filter := range m.ask.Config.Filters {
 		c.watchStreams(ctx, filter)
 	}
-	for {
+	for attempt := 0; ; {
 		m.mu.Lock()
 		ready, changed, err := m.readyLocked(), m.changed, m.err
+		undeclared := ready && !m.joined && !waits // a node that is behind has named only deleted streams
+		if undeclared {
+			m.queue = nil // the notices of their deletion
+		}
 		m.mu.Unlock()
 		switch {
 		case err != nil:
 			return err
+		case undeclared:
+			if err = c.sleep(ctx, attempt, 0); err == nil {
+				waits, err = m.joinExisting(ctx, start)
+			}
+			if attempt++; err != nil {
+				m.end(err)
+			}
+			continue
 		case ready:
 			return nil
 		}
@@ -170,32 +183,32 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	}
 }
 
-// joinExisting joins the partitions that the filters match now. Without one, it only declares the consumer. It asks
-// again if only nodes that are out of date know none.
-func (m *member) joinExisting(ctx context.Context, start wire.Start) error {
+// joinExisting joins the partitions that the filters match now. Without one, it only declares the consumer, and the
+// member waits. It asks again if only nodes that are out of date know none.
+func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool, _ error) {
 	var refusal *Error
 	for attempt := 0; ; attempt++ {
 		found, doubt := false, false
 		for _, filter := range m.ask.Config.Filters {
 			top, err := m.joinMatching(ctx, filter, start)
 			if err != nil {
-				return refusal.explain(ctx, err)
+				return false, refusal.explain(ctx, err)
 			}
 			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
 		if found {
-			return nil
+			return false, nil
 		}
 		err := error(errNoStreamKnown)
 		if !doubt {
 			err = m.declareWaiting(ctx)
 		}
 		if err == nil {
-			return nil
+			return true, nil
 		}
 		errors.As(err, &refusal)
 		if err = m.c.retry(ctx, attempt, false, err); err != nil {
-			return refusal.explain(ctx, err)
+			return false, refusal.explain(ctx, err)
 		}
 	}
 }

@@ -106,6 +106,24 @@ func TestCommitLearnsOfADeletedStream(t *testing.T) {
 	}
 }
 
+// The member's node has not heard that the only matching stream is deleted.
+func TestFirstJoinAtANodeThatKnowsADeletedStream(t *testing.T) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "a", Replicas: 1})
+	if w.leader("a").id != 1 {
+		w.placeOn("a", 1)
+	}
+	c, catalog := w.connectOnlyTo(w.machines[2]), w.machines[0].node().Catalog
+	for _, other := range w.machines[:2] {
+		w.net.Cut(other.ip, w.machines[2].ip)
+	}
+	must(catalog.PurgeStream(w.ctx, catalog.State().Stream("a").ID, cluster.WithForce()))
+	w.ok(must(c.Consumer(w.ctx, "g", "a.>")).Close(), "close")
+	if w.consumerIDs("g") == nil {
+		t.Error("the join has created no consumer")
+	}
+}
+
 // The member's node has not heard of the stream yet.
 func TestFirstJoinAtANodeThatIsBehind(t *testing.T) {
 	w := newCluster(t, 3)
