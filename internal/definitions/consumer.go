@@ -34,7 +34,7 @@ type Consumer struct {
 	Awaits []uint64 `json:"awaits,omitempty"`
 	// Restored says that it comes from a backup, and no client has used it since. It may be a stale copy.
 	Restored bool `json:"restored,omitempty"`
-	// Provisional says that a member has created it, and that it has never had a stream. See Table.Settle.
+	// Provisional says that only members have declared it, and that it has never had a stream. See Table.Settle.
 	Provisional bool `json:"provisional,omitempty"`
 }
 

@@ -12,14 +12,17 @@ import (
 const MaxProvisional = 256
 
 // Settle returns the table after a stream was created or changed. A provisional consumer has no offsets to protect, and may
-// stem from a mistyped filter. So it blocks no stream: it cedes that to a namesake which is not provisional, or newer. It
-// also yields to the consumers that a backup brings.
+// stem from a mistyped filter. So it blocks no stream: it cedes that to a namesake which is not provisional, or has a
+// later revision. It also yields to the consumers that a backup brings.
 func (t *Table) Settle(st Stream, fromBackup bool) *Table {
 	settled := t.rewritten(func(c *Consumer) bool {
 		if !c.Provisional || !c.Reads(st) {
 			return false
 		}
-		if t.find(c.Name, func(other *Consumer) bool { return other.Reads(st) && (!other.Provisional || other.ID > c.ID) }) != nil {
+		precedes := func(other *Consumer) bool {
+			return other.Reads(st) && (!other.Provisional || other.Revision > c.Revision)
+		}
+		if t.find(c.Name, precedes) != nil {
 			c.Without = append(slices.Clip(c.Without), st.ID)
 		} else if c.Provisional = false; fromBackup {
 			c.Awaits = append(slices.Clip(c.Awaits), st.ID)

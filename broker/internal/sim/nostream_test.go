@@ -5,6 +5,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/admin"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -94,6 +96,39 @@ func TestMistypedFilterBeforeAnyStream(t *testing.T) {
 			}
 		})
 	}
+}
+
+// With AsStored, as in `tidewire sub`, the member could not join the other consumer.
+func TestStreamGoesToTheConsumerInUse(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart ", restarts), func(t *testing.T) {
+			w := newCluster(t, 3)
+			b := &billing{world: w, c: w.connect()}
+			member := b.join("a.x", client.AsStored())
+			if b.is(b.join("a.y").Close(), nil); restarts {
+				b.is(member.Close(), nil)
+				member = b.join("a.x", client.AsStored())
+			} else {
+				b.gets("", member)
+			}
+			w.create(&adminv1.Stream{Name: "a"})
+			b.put("a.x1 a.y1")
+			b.gets("a.x1", member)
+		})
+	}
+}
+
+func TestPauseBeforeAnyStream(t *testing.T) {
+	w := newCluster(t, 3)
+	b := &billing{world: w, c: w.connect()}
+	b.is(b.join("a.>").Close(), nil)
+	b.is(admin.New(b.c).PauseConsumer(b.soon(), "billing"), nil)
+	member := b.join("a.x")
+	w.create(&adminv1.Stream{Name: "a"})
+	b.put("a.x1")
+	b.gets("", member)
+	b.is(admin.New(b.c).ResumeConsumer(b.soon(), "billing"), nil)
+	b.gets("a.x1", member)
 }
 
 func TestReplacedFilterBeforeAnyStream(t *testing.T) {

@@ -38,6 +38,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 		case r.Remove:
 			c = leave(state, old, streams)
 		case r.PauseUntil != nil:
+			next.Provisional = false
 			next.PausedUntil, err = *r.PauseUntil, d.mayPause(ctx, r, streams)
 		default:
 			moved, err = d.seek(ctx, state, *r, next, streams)

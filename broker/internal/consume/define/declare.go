@@ -189,6 +189,7 @@ func (x *declaration) merge() error {
 			q.Config.Filters = has.Filters
 		}
 		x.next.Config, x.next.Differed = settings.Merged(q, has, x.who.Intent), ""
+		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
 			x.next.Merged = append(append(x.next.Merged, c.ID), c.Merged...)
 			x.next.Moves, x.next.PausedUntil = append(x.next.Moves, c.Moves...), max(x.next.PausedUntil, c.PausedUntil)

@@ -86,7 +86,23 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 		return none, changed, err
 	}
 	d.waiting.note(c)
-	return wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}, changed, nil
+	return wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}, changed, d.takePrecedence(ctx, c, q.ID == 0)
+}
+
+// takePrecedence gives a provisional consumer the latest revision among its namesakes, so that a stream goes to the one
+// that is in use. A running member does that only once for each new namesake, or two of them would take turns for ever.
+func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, starts bool) error {
+	return d.apply(ctx, func(state *cluster.State) (*change, error) {
+		c := state.Consumers.Owner(of.Name, of.ID)
+		ahead := func(other *definitions.Consumer) bool {
+			changedSince := starts && other.Revision > c.Revision
+			return other.Provisional && (other.ID > c.Revision || changedSince)
+		}
+		if c == nil || !c.Provisional || !slices.ContainsFunc(state.Consumers.Named(c.Name), ahead) {
+			return nil, nil
+		}
+		return &change{Edit: state.Consumers.Edit(c.Name, c.Next())}, nil
+	})
 }
 
 // withAll returns the newest consumer that has the name, the kind and all filters of a member, or nil.
