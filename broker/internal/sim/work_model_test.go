@@ -32,8 +32,9 @@ type team struct {
 	created          int            // streams so far
 	members, fenced  []*teamMember
 	conns            map[*machine]*grpc.ClientConn
-	beforeUpgrade    bool // a consumer needs a stream
-	calm             bool // the faults have ended, so each change takes effect at once
+	agreedIndex      uint64 // all catalogs have reached it once
+	beforeUpgrade    bool   // a consumer needs a stream
+	calm             bool   // the faults have ended, so each change takes effect at once
 }
 
 // modelWork has two teams, so that one can continue while a call of the other waits.
@@ -139,6 +140,10 @@ func (t *team) catchUp() {
 func (t *team) compare() *adminv1.Consumer {
 	var reply adminv1.GetConsumerResponse
 	began, agreed, want := time.Now(), t.catalogsAgree(), t.now().definition
+	if agreed {
+		t.agreedIndex = max(t.agreedIndex, uint64(t.machines[0].node().Catalog.State().Index))
+	}
+	rewound := t.hasRewoundCatalog()
 	err := t.try(adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{Consumer: t.name}, &reply)
 	if err != nil && status.Code(err) != codes.NotFound {
 		return nil
@@ -149,7 +154,11 @@ func (t *team) compare() *adminv1.Consumer {
 	is := func(c *change) bool {
 		return slices.Equal(got.filters, c.filters) && got.modelSettings == c.modelSettings
 	}
-	behind := c.GetUnknownPartitions() > 0 && slices.ContainsFunc(t.history[t.lastHeard():], is) // as a partitioned node is
+	oldest := t.lastHeard()
+	if rewound || t.hasRewoundCatalog() {
+		oldest = 0
+	}
+	behind := c.GetUnknownPartitions() > 0 && slices.ContainsFunc(t.history[oldest:], is) // as a partitioned node is
 	if !is(t.now()) && !behind || c.GetSettingsDiffer() {
 		t.fail("definition", "%s is %+v, want %+v: %v", t.name, got, want, c)
 	}
@@ -168,6 +177,13 @@ func (t *team) compare() *adminv1.Consumer {
 		t.fail("partitions", "%s has %d partitions, want %d: %v", t.name, len(c.GetPartitionStates()), partitions, c)
 	}
 	return c
+}
+
+// hasRewoundCatalog reports whether a node has restarted, and no leader has told it yet that its last entries are committed.
+func (t *team) hasRewoundCatalog() bool {
+	return slices.ContainsFunc(t.machines, func(m *machine) bool {
+		return m.node() != nil && uint64(m.node().Catalog.State().Index) < t.agreedIndex
+	})
 }
 
 func (t *team) compareLag(s *modelStream, began time.Time, c *adminv1.Consumer) {
