@@ -229,6 +229,18 @@ func TestPartitionedLeaderSkipsNoRecordOfANewFilter(t *testing.T) {
 	b.gets("b.x3 b.y2", c)
 }
 
+// By its own clock, the leader of b follows the change a minute late.
+func TestNewFilterRepeatsNothingWithClockSkew(t *testing.T) {
+	b := newBilling(newCluster(t, 3))
+	b.third.jump = time.Minute
+	b.put("b.y1 b.x2")
+	b.drains("b.x", "b.x2")
+	update := admin.Consumer{Name: "billing", Filters: []string{"b.x", "b.y"}}
+	b.is(admin.New(b.connectOnlyTo(b.machines[0])).UpdateConsumer(b.soon(), update), nil)
+	b.put("b.y3")
+	b.drains("b.x b.y", "b.y3")
+}
+
 func TestConsumerExpiresAsAWhole(t *testing.T) {
 	b := newBilling(newCluster(t, 3))
 	b.put("a.x1 b.x1")

@@ -258,7 +258,9 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 	if x.who.Intent == scope.ToUpdate { // after a join, the offsets wait for their filter to return
 		addMove(x.next, definitions.Drop, left, wire.Start{})
 	}
-	addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext}))
+	if err := s.addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext})); err != nil {
+		return err
+	}
 	if c.widens = len(widened) > 0; ask.Start == nil {
 		return nil
 	}

@@ -41,6 +41,7 @@ type answer struct {
 type report struct {
 	replica.Key
 	Offset    uint64          `json:",omitempty"` // of Start
+	High      uint64          `json:",omitempty"` // with Details
 	Err       *wire.Error     `json:",omitempty"` // why there is none
 	Kafka     bool            `json:",omitempty"` // see consume.View
 	Rejoining bool            `json:",omitempty"`
@@ -91,6 +92,9 @@ func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r
 		if r.Offset, err = a.Replica().Resolve(*q.Start); err != nil {
 			r.Err = d.WireError(err)
 		}
+	}
+	if q.Details {
+		r.High = a.Replica().High()
 	}
 	if v := a.View(q.Name); q.Details && v != nil {
 		if r.Kafka, r.Rejoining = v.Kafka, v.Rejoining; v.Definition == 0 || v.Dormant {
@@ -201,9 +205,13 @@ func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, str
 	for _, st := range streams {
 		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
 			offset := int64(definitions.Unresolved)
-			if r := s.of(st, i); r != nil && r.Err != nil {
+			switch r := s.of(st, i); {
+			case r == nil:
+			case kind == definitions.Widen:
+				offset = int64(r.High)
+			case r.Err != nil:
 				return r.Err
-			} else if r != nil {
+			default:
 				offset = int64(r.Offset)
 			}
 			m.Offsets[st.ID] = append(m.Offsets[st.ID], offset)
