@@ -86,6 +86,9 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *
 	switch streams := prose.SomeNames(n.describe(false).Streams); {
 	case len(each) == 0:
 		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
+	case len(each) > 1 && streams == "":
+		return nil, nil, badField("consumer", "%d consumers have this name, and none has a stream: "+
+			"remove all but one with `tidewire consumer rm --id`", len(each))
 	case len(each) > 1:
 		return nil, nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
 	}
