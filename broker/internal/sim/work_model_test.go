@@ -32,9 +32,10 @@ type team struct {
 	created          int            // streams so far
 	members, fenced  []*teamMember
 	conns            map[*machine]*grpc.ClientConn
-	agreedIndex      uint64 // all catalogs have reached it once
-	beforeUpgrade    bool   // a consumer needs a stream
-	calm             bool   // the faults have ended, so each change takes effect at once
+	agreedIndex      uint64   // all catalogs have reached it once
+	asked            *machine // by the last call
+	beforeUpgrade    bool     // a consumer needs a stream
+	calm             bool     // the faults have ended, so each change takes effect at once
 }
 
 // modelWork has two teams, so that one can continue while a call of the other waits.
@@ -155,7 +156,7 @@ func (t *team) compare() *adminv1.Consumer {
 		return slices.Equal(got.filters, c.filters) && got.modelSettings == c.modelSettings
 	}
 	oldest := t.lastHeard()
-	if rewound || t.hasRewoundCatalog() {
+	if restarts := t.asked.node() == nil; restarts || rewound || t.hasRewoundCatalog() {
 		oldest = 0
 	}
 	behind := c.GetUnknownPartitions() > 0 && slices.ContainsFunc(t.history[oldest:], is) // as a partitioned node is
@@ -227,6 +228,7 @@ func (t *team) try(method string, request, reply proto.Message) error {
 		return status.Error(codes.Unavailable, "no node runs")
 	}
 	m := pick(running...)
+	t.asked = m
 	if t.conns[m] == nil {
 		t.conns[m] = must(grpc.NewClient("passthrough:///"+m.address(), grpcOptions(t.clients[0])...))
 	}
