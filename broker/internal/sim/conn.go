@@ -58,7 +58,7 @@ func (p *pipe) wakeLocked() {
 }
 
 func (p *pipe) wakeAfter(d time.Duration) *time.Timer {
-	return time.AfterFunc(d, func() {
+	return kernelTimer(d, func() {
 		p.net.mu.Lock()
 		defer p.net.mu.Unlock()
 		p.wakeLocked()
@@ -91,7 +91,7 @@ func (p *pipe) transmitLocked() {
 		p.wakeAfter(d)
 		if busy := time.Until(q.busyUntil); busy > turnTime {
 			p.paused = true
-			time.AfterFunc(busy, func() {
+			kernelTimer(busy, func() {
 				defer p.net.lock()()
 				p.paused = false
 				p.transmitLocked()

@@ -26,6 +26,8 @@ var faults = map[string]func(*trial, *machine){
 	"power":      func(_ *trial, m *machine) { m.cutPower() },
 	"stop":       func(_ *trial, m *machine) { m.repair(); m.stop() },
 	"away":       func(_ *trial, m *machine) { m.cutPower(); time.Sleep(20 * time.Second) }, // retention passes the node
+	"freeze":     func(_ *trial, m *machine) { m.pause(true) },
+	"stutter":    func(_ *trial, m *machine) { m.stutter(somePeriod(), m.pause) },
 	"midstep":    (*trial).crashInRareStep,
 	"checkpoint": (*trial).crashInCheckpoint,
 	"blackout":   (*trial).blackout,
@@ -49,6 +51,7 @@ var faults = map[string]func(*trial, *machine){
 	"slowdisk": func(_ *trial, m *machine) { m.disk.SyncTime = pick(200*time.Millisecond, 800*time.Millisecond) },
 	"fewiops":  func(_ *trial, m *machine) { m.disk.IOPS = 20 },
 	"hungdisk": func(_ *trial, m *machine) { m.disk.Hung = true },
+	"stalls":   func(_ *trial, m *machine) { m.stutter(somePeriod(), m.hangDisk) },
 	"fulldisk": func(_ *trial, m *machine) { m.disk.Fill(minFree * 3 / 4) },
 	"nospace":  func(_ *trial, m *machine) { m.disk.Fill(0) },
 	"eio":      func(_ *trial, m *machine) { m.disk.OnStep = func(crashfs.Op, string) error { return syscall.EIO } },
@@ -70,6 +73,9 @@ var faults = map[string]func(*trial, *machine){
 	"autopilot": (*trial).switchAutopilot,
 	"upgrade":   func(r *trial, _ *machine) { r.operate(upgradeCluster) },
 }
+
+// somePeriod returns the period of a fault that comes and goes.
+func somePeriod() time.Duration { return 500*time.Millisecond + rand.N(3*time.Second) }
 
 // endingFaults end the process of a node.
 var endingFaults = []string{"kill", "power", "stop"}

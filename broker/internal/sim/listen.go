@@ -129,7 +129,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	}
 	if to := n.sockets[at]; to != nil && c.openLocked() && !n.cut[route{c.host.IP, at.Addr()}] {
 		p := packet{c.addr, bytes.Clone(b)}
-		time.AfterFunc(n.transitLocked(c.host, at.Addr(), len(b)), func() {
+		kernelTimer(n.transitLocked(c.host, at.Addr(), len(b)), func() {
 			select {
 			case to.received <- p:
 			default:

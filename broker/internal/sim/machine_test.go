@@ -38,6 +38,7 @@ type machine struct {
 	// The wall clock is ahead by skew and jump, and gains drift each second. Timers do not use it.
 	skew, jump, drift time.Duration
 
+	repairs   int  // counts the calls of repair
 	staysDown bool // start does nothing
 	replace   bool // start with --replace
 	// mayExit accepts an error with which the node exits. The node then restarts, as under a service manager.
@@ -49,6 +50,7 @@ type process struct {
 	host   *Host
 	node   *node.Node // nil until the node has started
 	cancel context.CancelFunc
+	*Threads
 }
 
 // addMachine adds a machine with an empty disk, and does not start it.
@@ -85,10 +87,32 @@ func (m *machine) now() time.Time {
 	return time.Now().Add(m.skew + m.jump + m.drift*(time.Since(m.w.began)/time.Second))
 }
 
-// repair ends the faults of the disk and the clock.
+// repair ends the faults of the process, the disk and the clock.
 func (m *machine) repair() {
 	m.disk.SyncTime, m.disk.IOPS, m.disk.Hung, m.disk.OnStep, m.jump = m.w.syncTime, 3000, false, nil, 0
 	m.disk.Unfill()
+	m.pause(false)
+	m.repairs++
+}
+
+// pause stops or continues the process, as SIGSTOP and SIGCONT do.
+func (m *machine) pause(paused bool) {
+	if m.run != nil {
+		m.run.Pause(paused)
+	}
+}
+
+func (m *machine) hangDisk(hung bool) { m.disk.Hung = hung }
+
+// stutter turns a fault on for the first half of each period, until repair.
+func (m *machine) stutter(period time.Duration, fault func(on bool)) {
+	before := m.repairs
+	go func() {
+		for on := true; m.repairs == before && m.w.ctx.Err() == nil; on = !on {
+			fault(on)
+			time.Sleep(period / 2)
+		}
+	}()
 }
 
 // start starts the node unless it runs, and does not wait for it.
@@ -98,7 +122,7 @@ func (m *machine) start() {
 	}
 	m.w.say("start %d", m.id)
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &process{host: m.w.net.Boot(m.ip, m.disk), cancel: cancel}
+	p := &process{host: m.w.net.Boot(m.ip, m.disk), cancel: cancel, Threads: NewThreads()}
 	m.run = p
 	cfg := m.config(p)
 	if m.w.upgraded && len(m.w.machines) == 1 && m.disk.Files().ReadFile(disk.IdentityFile) == nil {
@@ -106,7 +130,7 @@ func (m *machine) start() {
 		m.w.ok(err, "an old data directory")
 		d.Close()
 	}
-	go func() {
+	p.Go(func() {
 		defer os.RemoveAll(cfg.DataDir) // the crash has copied it
 		var err error
 		if p.node, err = node.Start(ctx, p.host, cfg, env.Version); err != nil {
@@ -115,7 +139,7 @@ func (m *machine) start() {
 		}
 		<-ctx.Done()
 		p.node.Abort()
-	}()
+	})
 }
 
 func (m *machine) config(p *process) env.Config {
@@ -161,6 +185,7 @@ func (m *machine) crash(powerOff bool) {
 	if p != nil {
 		m.run = nil
 		p.host.End(powerOff)
+		p.Pause(false)
 		p.cancel()
 	}
 }

@@ -29,6 +29,13 @@ var goEdits = []edit{
 	{file: "runtime/runtime2.go", old: "[256]guintptr", new: "[4096]guintptr"},
 	atStart("runtime/sema.go", "internal_sync_nanotime() int64", "if simOn { return time_runtimeNano() }"),
 
+	// A goroutine belongs to the process that has started it or its timer, and does not wake while that is paused.
+	{file: "runtime/runtime2.go", old: "\tcoroarg *coro", new: "\tsimOwner *simProcess\n\tcoroarg *coro"},
+	{file: "runtime/proc.go", old: "newg.bubble = callergp.bubble", new: "newg.bubble, newg.simOwner = callergp.bubble, callergp.simOwner"},
+	atStart("runtime/proc.go", "ready(gp *g, traceskip int, next bool)", "if simHold(gp) { return }"),
+	{file: "time/sim.go", new: timeAdditions},
+	atStart("time/sleep.go", "AfterFunc(d Duration, f func()) *Timer", "f = simInherit(f)"),
+
 	// Addresses differ between runs, so all keys with an address get the same hash. Such a map must fit in one table.
 	{file: "internal/runtime/maps/sim.go", new: mapsAdditions},
 	{file: "internal/runtime/maps/map.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 5},
@@ -73,6 +80,39 @@ func simulate(f func()) {
 	synctestRun(f)
 }
 
+type simProcess struct {
+	paused bool
+	held   gQueue
+}
+
+//go:linkname simNewProcess
+func simNewProcess() *simProcess { return new(simProcess) }
+
+//go:linkname simEnter
+func simEnter(p *simProcess) (left *simProcess) {
+	left, getg().simOwner = getg().simOwner, p
+	return left
+}
+
+//go:linkname simPause
+func simPause(p *simProcess, paused bool) {
+	for p.paused = paused; !paused && !p.held.empty(); {
+		goready(p.held.pop(), 0)
+	}
+}
+
+func simHold(gp *g) bool {
+	p := gp.simOwner
+	if p == nil || !p.paused || gp.bubble == nil || !gp.waitreason.isIdleInSynctest() {
+		return false
+	}
+	p.held.pushBack(gp)
+	return true
+}
+
+//go:linkname simPaused
+func simPaused() bool { return getg().simOwner != nil && getg().simOwner.paused }
+
 // simNext is wyrand.
 //
 //go:nosplit
@@ -80,6 +120,30 @@ func simNext() uint64 {
 	simState += 0xa0761d6478bd642f
 	hi, lo := math.Mul64(simState, simState^0xe7037ed1a0b428db)
 	return hi ^ lo
+}
+`
+
+const timeAdditions = `package time
+
+import "unsafe"
+
+//go:linkname simEnter runtime.simEnter
+func simEnter(process unsafe.Pointer) (left unsafe.Pointer)
+
+//go:linkname simPaused runtime.simPaused
+func simPaused() bool
+
+func simInherit(f func()) func() {
+	process := simEnter(nil)
+	if simEnter(process); process == nil {
+		return f
+	}
+	return func() {
+		if simEnter(process); simPaused() {
+			Sleep(1)
+		}
+		f()
+	}
 }
 `
 
