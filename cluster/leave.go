@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -82,11 +83,16 @@ func (s *State) member(id uint64) (*Node, error) {
 
 func drainNode(s *State, cmd *command) (*State, *Node, error) {
 	old, err := s.member(cmd.Member.ID)
-	if err != nil || old.Drained == cmd.Member.Drained {
+	if err != nil {
 		return s, old, err
 	}
 	node := *old
-	node.Drained = cmd.Member.Drained
+	if node.Drained = cmd.Member.Drained; !node.Drained {
+		node.Probation = health.Probation{}
+	}
+	if node == *old {
+		return s, old, nil
+	}
 	next := s.withNode(&node)
 	if node.Drained && !slices.ContainsFunc(next.members(), (*Node).open) {
 		return nil, nil, &NodeError{Detail: fmt.Sprintf("no other node could lead while node %d is drained: first undrain another one, or add a node", node.ID), reason: ErrUnsafe}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -57,6 +58,7 @@ const (
 
 	opUpgrade   op = "upgrade"
 	opConsumers op = "change-consumers"
+	opProbation op = "set-probation"
 )
 
 // opFormat is the format that introduced each operation.
@@ -66,7 +68,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
 	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
-	opConsumers: FormatUpgrade}
+	opConsumers: FormatUpgrade, opProbation: FormatUpgrade}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -131,6 +133,7 @@ type command struct {
 
 	// Since format 21.
 	Consumers *definitions.Change `json:"consumers,omitempty"`
+	Probation health.Probation    `json:"probation,omitzero"`
 
 	term      storage.Term // of the entry
 	checkOnly bool
@@ -317,7 +320,7 @@ func step(s *State, cmd *command) (*State, result) {
 // nodeChanges are the operations that change a node. moveChanges are those that change where replicas are.
 var (
 	nodeChanges = map[op]func(*State, *command) (*State, *Node, error){
-		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
+		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opProbation: setProbation, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
 	moveChanges = map[op]func(*State, *command) (*State, error){
 		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved,
 		opSetAutopilot: setAutopilot, opAct: act,

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -62,6 +63,9 @@ type Node struct {
 	Zone string `json:"zone,omitempty"`
 	// External is where outside clients connect; empty if the node has no such address. What holds for Key holds for it too.
 	External string `json:"external,omitempty"`
+
+	// Probation is set by the catalog's leader after the node was sick. Since format 21.
+	Probation health.Probation `json:"probation,omitzero"`
 }
 
 // Server returns the node's name in Raft groups.
@@ -176,6 +180,7 @@ func announce(s *State, cmd *command) (*State, *Node, error) {
 		}
 		old := s.Nodes[node.ID]
 		node.Joined, node.Drained, node.Removing, node.Successor = old.Joined, old.Drained, old.Removing, old.Successor
+		node.Probation = old.Probation
 		if node.Run == old.Run { // Boot grows while the node runs, and its commands may arrive out of order
 			node.Boot = max(node.Boot, old.Boot)
 		}

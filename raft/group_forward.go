@@ -50,7 +50,7 @@ func (g *Group) atLeader(ctx context.Context, again func(error) bool, giveUp fun
 	return atleader.Retry(ctx, func() (bool, error) {
 		err := error(&NotLeaderError{Group: g.cfg.ID})
 		if leader := g.Leader(); leader != "" {
-			err = atleader.Await(ctx, leader, current, func(ctx context.Context) error { return ask(ctx, leader) })
+			err = atleader.Await(ctx, leader, again, current, func(ctx context.Context) error { return ask(ctx, leader) })
 		}
 		switch {
 		case err == nil || !again(err):

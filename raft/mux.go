@@ -34,6 +34,8 @@ type MuxConfig struct {
 	Link func(Link)
 	// Logger logs when connections are made and lost. Default: none.
 	Logger *zap.Logger
+	// Beat gets what other nodes send with Mux.SendBeat, in order. It must not block. Default: none.
+	Beat func(from ServerID, beat []byte)
 }
 
 // Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair
@@ -48,7 +50,7 @@ func NewMux(cfg MuxConfig) *Mux {
 		}
 		return nil
 	}
-	return &Mux{mux.New(mux.Config{Self: cfg.Self, Dial: cfg.Dial, Group: group, Ask: cfg.Ask, Link: cfg.Link, Logger: cfg.Logger})}
+	return &Mux{mux.New(mux.Config{Self: cfg.Self, Dial: cfg.Dial, Group: group, Ask: cfg.Ask, Beat: cfg.Beat, Link: cfg.Link, Logger: cfg.Logger})}
 }
 
 // servedGroup keeps BeginRest out of the methods of Group.
@@ -72,6 +74,12 @@ func (m *Mux) Links() []Link { return m.inner.Links() }
 func (m *Mux) RoundTrips(visit func(to ServerID, least, mean time.Duration)) {
 	m.inner.RoundTrips(visit)
 }
+
+// SendBeat sends a few bytes to MuxConfig.Beat of another node, if there is a connection. It does not block.
+func (m *Mux) SendBeat(to ServerID, beat []byte) { m.inner.SendBeat(to, beat) }
+
+// Silence returns for how long a connected node has given no sign of life, and its mean round trip.
+func (m *Mux) Silence(of ServerID) (silence, roundTrip time.Duration) { return m.inner.Silence(of) }
 
 // Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then it closes conn and
 // returns. Groups may still be working on requests; Close waits for them.

@@ -9,7 +9,7 @@ import (
 // A method that another package needs must not become public through an alias or a wrapper.
 func TestInternalMethodsStayPrivate(t *testing.T) {
 	for want, values := range map[string][]any{
-		"Ask Call CallContext Close Connect Forget Generation Links Pipeline RoundTrips Serve": {new(Mux)},
+		"Ask Call CallContext Close Connect Forget Generation Links Pipeline RoundTrips SendBeat Serve Silence": {new(Mux)},
 
 		"Get GetUint64 InDoubt NoteTorn Set SetUint64 Term Voted": {new(Stable)},
 

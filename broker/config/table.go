@@ -120,6 +120,9 @@ var table = finish([]Setting{
 		Doc: "newest data format `N` that the cluster may use, 0 for no limit. It keeps a rollback possible after an upgrade: " +
 			"features that need a newer format are refused while any node has this setting"},
 
+	{Key: "probation.off", Kind: Bool, field: func(c *Config) any { return &c.ProbationOff },
+		Doc: "let a node that hangs or stalls keep leading. It then loses its partitions only when its connections or writes time out. Give all nodes the same value"},
+
 	{Key: "node.zone", Kind: Text, None: true, field: func(c *Config) any { return &c.Zone },
 		Doc: "`NAME` of the zone or rack in which the node runs. The replicas of a partition go to different zones. Without it, the node counts as a zone of its own"},
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/link"
@@ -15,6 +16,7 @@ import (
 // even if the caller has stopped waiting. So a late answer still has its conversation.
 type call struct {
 	corr   uint32
+	reads  atomic.Bool  // the request can be repeated at another node
 	frames []wire.Frame // of the answer, so far
 	done   chan error   // buffered
 }
@@ -81,7 +83,10 @@ func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) [
 	k.corr = corr
 	cn.calls++
 	cn.mu.Unlock()
-	cn.out.add(encode(nil, corr))
+	request := encode(nil, corr)
+	f, _, _ := wire.DecodeHeader(request, len(request))
+	k.reads.Store(f.Op == wire.OpFetch || f.Op == wire.OpMetadata)
+	cn.out.add(request)
 	cn.out.writeNow()
 	var tick <-chan time.Time
 	progress := link.ProgressOf(ctx)

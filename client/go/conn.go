@@ -22,7 +22,7 @@ const defaultIdle = 30 * time.Second
 
 // handler handles the frames of one conversation.
 type handler interface {
-	// frame handles a frame on the reader goroutine, so it must not block. f is valid until frame
+	// frame handles a frame while cn.dispatching is held, so it must not block. f is valid until frame
 	// returns. If own is not nil, it holds the bytes of f. To keep them, frame sets cn.bufferKept, and
 	// then owns own. An error means that the node has broken the protocol, and closes the connection.
 	frame(cn *conn, f wire.Frame, own *buffer) error
@@ -51,6 +51,10 @@ type conn struct {
 	opening   atomic.Int32  // producers that wait for the answer to OPEN
 	largest   atomic.Int64  // bytes of the largest batch that was sent recently
 	retired   atomic.Bool   // dead or draining: no producer sends anything new here
+
+	sick        []wire.SickNode // from the node's last HEALTH; guarded by Client.mu
+	dispatching sync.Mutex      // held while a handler gets a frame; taken first
+	following   sync.Mutex      // held while evacuate looks for new leaders
 
 	mu         sync.Mutex // taken last: under it, only the lock of the outbox may be taken
 	table      map[uint32]handler
@@ -140,7 +144,7 @@ func (cn *conn) handshake() error {
 			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 			wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout,
+			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
@@ -200,11 +204,16 @@ func (cn *conn) run(ended func()) {
 		}
 	})
 	wg.Go(cn.keepAlive)
+	if cn.welcome.Features&wire.FeatureHealth != 0 && cn.c.shared == nil { // a client inside a node freezes with it
+		cn.c.spawn(cn.watchSilence)
+	}
 	for {
 		f, own, err := cn.reader.next()
 		if err == nil {
 			cn.bufferKept = false
+			cn.dispatching.Lock()
 			err = cn.dispatch(f, own)
+			cn.dispatching.Unlock()
 			if !cn.bufferKept {
 				own.free()
 			}
@@ -218,6 +227,8 @@ func (cn *conn) run(ended func()) {
 	cn.out.stop()
 	ended()
 
+	cn.dispatching.Lock()
+	defer cn.dispatching.Unlock()
 	cn.mu.Lock()
 	table := cn.table
 	cn.table = nil
@@ -306,6 +317,13 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 			return err
 		}
 		cn.c.budget.setRates(r)
+		return nil
+	case wire.OpHealth:
+		var h wire.Health
+		if err := h.Decode(f.Body); err != nil {
+			return err
+		}
+		cn.c.noteHealth(cn, h)
 		return nil
 	case wire.OpGoaway:
 		var g wire.Goaway

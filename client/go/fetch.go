@@ -131,7 +131,7 @@ const catchUpAttempts = 5
 // fetch asks the replicas of a partition in turn. It returns the first answer that has records, or that shows that the
 // replica has everything that this client has seen. If there is no such answer, behind is true and out is the last answer.
 func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *part, behind bool, err error) {
-	_, at := st.placeOf(m.Partition)
+	at := c.currentPlace(st, m.Partition)
 	nodes := st.readOrder(c, m.Partition)
 	if len(nodes) == 0 { // the cluster does not say where the replicas are
 		cn, err := c.main(ctx)

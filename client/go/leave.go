@@ -43,7 +43,7 @@ func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
 		})
 	}
 	return slices.ContainsFunc(c.nodesAfter(cn.welcome.Node), func(node uint64) bool {
-		return (c.connected(node) != nil || !c.silent(c.addressOf(node))) && moved(c.connToNode(ctx, node))
+		return !c.hangs(node) && (c.connected(node) != nil || !c.silent(c.addressOf(node))) && moved(c.connToNode(ctx, node))
 	})
 }
 

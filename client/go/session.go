@@ -14,7 +14,7 @@ type session struct {
 	p      *producer
 	cn     *conn
 	corr   uint32
-	ready  bool       // OPENED arrived; only the reader goroutine uses this
+	ready  bool       // OPENED arrived; guarded by conn.dispatching
 	result chan error // the answer to OPEN; buffered
 }
 

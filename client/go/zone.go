@@ -30,9 +30,12 @@ func (t *topology) inZone(node uint64) bool {
 	return t.c.cfg.zone != "" && t.zones[node] == t.c.cfg.zone
 }
 
-// sortForReading moves the nodes in the client's zone to the front, and then those that it avoids to the end.
+// sortForReading moves the nodes in the client's zone to the front, then sick nodes and those that it avoids to the end.
 func (c *Client) sortForReading(nodes []uint64) {
 	distance := func(node uint64) int {
+		if sick, _ := c.healthOf(node); sick {
+			return 2
+		}
 		if c.topology.inZone(node) {
 			return 0
 		}

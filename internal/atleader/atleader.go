@@ -28,9 +28,10 @@ func Unanswered(err error) bool { return NotTaken(err) || errors.Is(err, ErrUnkn
 const (
 	// The pause between two attempts is a tenth of the time since the first one, within these limits.
 	minPause, maxPause = 10 * time.Millisecond, 250 * time.Millisecond
-	// watchEvery is how often Await looks for a new leader. The old one then has as long again to answer: after a
-	// transfer it does, and only its answer tells the outcome.
-	watchEvery = 250 * time.Millisecond
+	// firstLook is when Await first looks for a new leader. It then pauses as Retry does.
+	firstLook = 50 * time.Millisecond
+	// lastAnswer is how long the old leader then has to answer. After a transfer it does, and only that tells the outcome.
+	lastAnswer = 450 * time.Millisecond
 )
 
 // Retry calls attempt until it returns false, and returns the last error. If ctx ends first, it adds the error of ctx.
@@ -40,24 +41,30 @@ func Retry(ctx context.Context, attempt func() (again bool, err error)) error {
 		if !again {
 			return err
 		}
-		if !sleep(ctx, min(max(time.Since(began)/10, minPause), maxPause)) {
+		if !sleep(ctx, pause(began)) {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}
 }
 
+func pause(began time.Time) time.Duration { return min(max(time.Since(began)/10, minPause), maxPause) }
+
 // Await calls ask, which sends a request to leader. If current names another leader meanwhile, Await cancels ask and
-// returns ErrUnknownOutcome. current runs on another goroutine, and returns "" if it knows no leader.
-func Await[S ~string](ctx context.Context, leader S, current func(context.Context) S, ask func(context.Context) error) error {
+// returns ErrUnknownOutcome. current runs on another goroutine, and returns "" if it knows no leader. again is
+// NotTaken or Unanswered, and tells whether the caller needs the outcome.
+func Await[S ~string](ctx context.Context, leader S, again func(error) bool, current func(context.Context) S, ask func(context.Context) error) error {
 	asking, cancel := context.WithCancel(ctx)
 	watched := make(chan struct{})
-	watch := time.AfterFunc(watchEvery, func() {
+	watch := time.AfterFunc(firstLook, func() {
 		defer close(watched)
 		defer cancel()
-		for {
-			if now := current(asking); !sleep(asking, watchEvery) || now != "" && now != leader {
-				return
+		for began := time.Now(); asking.Err() == nil; sleep(asking, max(pause(began), firstLook)) {
+			if now := current(asking); now != "" && now != leader {
+				break
 			}
+		}
+		if !again(ErrUnknownOutcome) {
+			sleep(asking, lastAnswer)
 		}
 	})
 	defer func() {

@@ -26,7 +26,7 @@ func TestAwait(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			began := time.Now()
-			err := Await(ctx, "a", func(context.Context) string { return c.current }, func(ctx context.Context) error {
+			err := Await(ctx, "a", NotTaken, func(context.Context) string { return c.current }, func(ctx context.Context) error {
 				if !sleep(ctx, c.answers) {
 					return ctx.Err()
 				}
@@ -37,6 +37,19 @@ func TestAwait(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAwaitDoesNotWaitForTheOutcomeOfARead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		err := Await(t.Context(), "a", Unanswered, func(context.Context) string { return "b" }, func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if took := time.Since(began); !errors.Is(err, ErrUnknownOutcome) || took != 50*time.Millisecond {
+			t.Errorf("%v after %v", err, took)
+		}
+	})
 }
 
 func TestRetryReportsTheLastRefusal(t *testing.T) {

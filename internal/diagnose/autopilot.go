@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -22,8 +23,11 @@ func (s *Snapshot) Condition(n *Node) Condition {
 	has := func(kinds ...string) bool {
 		return slices.ContainsFunc(found, func(f Finding) bool { return slices.Contains(kinds, f.Kind) })
 	}
-	c := Condition{Down: has("node-down"), Hangs: has("disk-hangs"), Slow: has("disk-slow"), Full: has("disk-full")}
-	c.Unclear = !c.Down && (!n.Reachable || n.Stopping || has("node-cut-off", "node-unmeasured"))
+	v := s.verdict(n.Id)
+	c := Condition{Down: has("node-down"), Hangs: has("disk-hangs"), Full: has("disk-full")}
+	c.Slow = !c.Hangs && (v.SlowDisk || v.SlowerDisk || v.Loses == health.DiskStalls)
+	sickOtherwise := v.Sick() != "" && !c.Slow
+	c.Unclear = !c.Down && (!n.Reachable || n.Stopping || sickOtherwise || has("node-cut-off", "node-unmeasured"))
 	for _, f := range s.lasting(found, false) {
 		if f.Kind == "disk-filling" {
 			c.FullAfter = max(f.left, time.Second)

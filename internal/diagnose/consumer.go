@@ -265,7 +265,7 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 // adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the cluster does.
 func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args ...any) {
 	switch {
-	case slices.ContainsFunc(s.Nodes, s.lossy):
+	case slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.verdict(n.Id).Lossy }):
 		f.do("Do not skip or reject records yet: the network loses packets, which may be the cause.")
 	case len(c.Members) > 0 && c.Queue == nil && len(s.suspects(c)) > 0:
 		f.do("Do not skip or reject records yet: a quota or the network of a client may be the cause.")

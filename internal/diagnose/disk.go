@@ -5,17 +5,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const (
-	// A disk is slow if its syncs take slowSync. It is also slow if they take noticeableSync, and slowerSync times as long as on the other nodes.
-	slowSync       = 100 * time.Millisecond
-	noticeableSync = 10 * time.Millisecond
-	slowerSync     = 4
-
 	// FullSoon is the time within which the present rates count more than a learned forecast.
 	FullSoon   = time.Hour
 	fullLater  = 3 * 24 * time.Hour
@@ -143,46 +139,30 @@ func (s *Snapshot) streamBytes(n *Node) (bytes uint64) {
 	return bytes
 }
 
-// othersSync is the median of the sync times of the other nodes, or the shorter of two. It is 0 if none is known.
-func (s *Snapshot) othersSync(n *Node) time.Duration {
-	var all []time.Duration
-	for _, other := range s.Nodes {
-		if other != n && other.Activity.GetSync() != nil {
-			all = append(all, other.Activity.Sync.AsDuration())
-		}
-	}
-	if len(all) == 0 {
-		return 0
-	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2]
-}
-
 // examineSpeed finds a disk that hangs or is slow, and a node that gets more than it can store.
 func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
-	a := n.Activity
-	sync, others := a.Sync.AsDuration(), s.othersSync(n)
-	slower := others > 0 && sync >= noticeableSync && sync >= slowerSync*others
+	a, v := n.Activity, s.verdict(n.Id)
+	sync, others, slower := a.Sync.AsDuration(), v.OthersSync, v.SlowerDisk
 	var f *Finding
 	switch {
 	case n.DiskHangs:
 		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration())).unsettling()
 		s.explainWeakened(f.because("The node stores nothing until the write returns."), n)
-		f.do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg. The node continues by itself when the disk does.")
+		f.do(lookAtDisk + " The node continues by itself when the disk does.")
 		return
 	case slower:
 		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
-	case sync >= slowSync:
+	case v.SlowDisk:
 		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync)).
-			shares(n, "", "The disks of %s are slow: a sync takes "+prose.Span(slowSync)+" or more.")
+			shares(n, "", "The disks of %s are slow: a sync takes "+prose.Span(health.SlowSync)+" or more.")
 	}
 	switch {
 	case f != nil:
 		f.after(burstPatience).because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
-			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
+			do(lookAtDisk)
 		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
 			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
-		} else if slower && !n.Drained && !n.Slow && s.othersCanLead(n) {
+		} else if slower && n.mayLead() && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	case a.PublishMemory >= busyMemory && !s.outage():

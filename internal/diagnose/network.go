@@ -3,87 +3,44 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"time"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/internal/prose"
 )
-
-const (
-	// starvedLateness is the mean lateness of a node that lacks CPU time. Busy nodes have a few milliseconds.
-	starvedLateness = 25 * time.Millisecond
-	// muchJitter is by how much the mean round trip of a lossy or congested network exceeds the shortest.
-	muchJitter = 20 * time.Millisecond
-)
-
-// RoundTrip is how long the pings between two nodes have taken in about the last 15 seconds.
-type RoundTrip struct {
-	Least time.Duration `json:"least"`
-	Mean  time.Duration `json:"mean"`
-}
-
-// LongPause is far longer than the period of a CPU quota.
-const LongPause = 500 * time.Millisecond
-
-// Pauses are the times in about the last minute in which a process did not run for at least LongPause.
-type Pauses struct {
-	Count   int           `json:"count,omitempty"`
-	Longest time.Duration `json:"longest,omitempty"`
-}
 
 // examineDelays finds a node that lacks CPU time, or else one whose network is slow to all other nodes.
 func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	var f *Finding
-	best, others, _ := s.roundTrips(n.Id)
+	v := s.verdict(n.Id)
+	best, others := v.Trip, v.OthersTrip
 	switch {
-	case n.Lateness >= starvedLateness && n.Pauses.Count >= repeatedSteps:
+	case v.KeepsPausing:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "The process of node %d keeps pausing.", n.Id).
 			shares(n, "pauses", "The processes of %s keep pausing.").
 			because("It has paused %s in about a minute, once for at least %s. Its partitions wait meanwhile, or elect new leaders.",
 				prose.Plural(n.Pauses.Count, "time"), prose.Span(n.Pauses.Longest)).
-			do("Look for snapshots or migrations of its virtual machine, swapping, a frozen container, and its CPU limit.")
-	case n.Lateness >= starvedLateness:
+			do(lookAtPauses)
+	case v.Starved:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "Node %d does not get enough CPU time.", n.Id).
 			shares(n, "", "The processes of %s do not get enough CPU time.").
 			because("Its timers fire %s late on average, and each request waits likewise.", prose.Span(n.Lateness)).
 			do("Check its CPU limit, other processes on its machine, swapping, and pauses of its virtual machine.")
-	case s.lossy(n):
+	case v.Lossy:
 		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d loses packets or is congested.", n.Id).
 			shares(n, "", "The network between %s loses packets or is congested.").
 			because("A round trip to another node takes %s on average, and %s at best.", prose.Span(best.Mean), prose.Span(best.Least)).
-			do("Look for retransmissions and drops on its machine with ss -ti and ip -s link, and for a full link.")
-	case best.Least >= slowAck && others > 0 && best.Least >= 4*others:
+			do(lookAtNetwork)
+	case v.Far:
 		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d is slow.", n.Id).
 			because("A round trip to another node takes %s, and %s between the others. Each ack of its partitions waits for one.",
 				prose.Span(best.Least), prose.Span(others)).do("Check the route to its machine, and whether its link is full.")
 	default:
 		return
 	}
-	alone := best.Mean >= 4*others || f.Kind == "cpu-slow" &&
-		!slices.ContainsFunc(s.Nodes, func(o *Node) bool { return o != n && 4*o.Lateness > n.Lateness })
-	if f.after(burstPatience); others > 0 && alone && !n.Drained {
+	alone := best.Mean >= health.FarWorse*others || v.StarvedAlone
+	if f.after(burstPatience); others > 0 && alone && n.mayLead() {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
-}
-
-// lossy reports whether the pings of a node vary by more than busy CPUs explain.
-func (s *Snapshot) lossy(n *Node) bool {
-	best, _, lateness := s.roundTrips(n.Id)
-	return best.Mean >= 2*best.Least+muchJitter+4*lateness
-}
-
-// roundTrips returns the fastest round trip of a node, the fastest mean between the others, and the highest lateness.
-func (s *Snapshot) roundTrips(id uint64) (best RoundTrip, others, lateness time.Duration) {
-	for _, from := range s.Nodes {
-		lateness = max(lateness, from.Lateness)
-		for to, trip := range from.RoundTrips {
-			if from.Id == id && (best.Mean == 0 || trip.Mean < best.Mean) {
-				best = trip
-			} else if from.Id != id && to != id && (others == 0 || trip.Mean < others) {
-				others = trip.Mean
-			}
-		}
-	}
-	return best, others, lateness
 }
 
 // examineStalls finds a node that does not answer, although its connections keep opening. It reports whether it has.

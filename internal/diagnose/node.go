@@ -55,6 +55,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
+	s.examineSickness(found, n)
 	examineResources(found, n)
 	s.examineReach(found, n)
 	before := len(*found)
@@ -275,7 +276,7 @@ func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	}
 	leads, leaders := 0, 0
 	for _, other := range s.Nodes {
-		if other.Reachable && !other.Drained && !other.Slow && !other.Removing {
+		if other.Reachable && other.mayLead() && !other.Removing {
 			leads, leaders = leads+int(other.Leads), leaders+1
 		}
 	}

@@ -148,7 +148,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	}
 	var ids []uint64
 	for _, n := range nodes {
-		if most > 0 && len(peers[n.Id]) == most && n.Lateness < starvedLateness {
+		if most > 0 && len(peers[n.Id]) == most && !s.verdict(n.Id).Starved {
 			ids = append(ids, n.Id)
 		}
 	}
@@ -157,7 +157,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 			"The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
-		if len(ids) == 1 && most > 1 && !s.Node(ids[0]).Drained {
+		if len(ids) == 1 && most > 1 && s.Node(ids[0]).mayLead() {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", ids[0])
 		}
 	}

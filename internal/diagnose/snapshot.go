@@ -1,4 +1,4 @@
-// Package diagnose is the one judge of a cluster's health. It turns a Snapshot into findings, each with its cause, its level and what helps.
+// Package diagnose explains the state of a cluster. It turns a Snapshot into findings, each with its cause, its level and what helps.
 //
 // Every node runs it, for the admin API and for its metrics. So tidewire why, top, cluster status, cluster can-stop, the console and the
 // alerts all say the same. The package does no I/O: the same snapshot always gives the same findings. The limits by which it judges are the
@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -78,12 +79,15 @@ type NodeFacts struct {
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
 
-	Load       ConnectionLoad
-	Budgets    []Budget
-	NoInodes   bool
-	Lateness   time.Duration // of its timers, on average in the last minute
-	Pauses     Pauses
-	RoundTrips map[uint64]RoundTrip // by the other node
+	Load     ConnectionLoad
+	Budgets  []Budget
+	NoInodes bool
+
+	// These are fields of health.Report.
+	Beat       health.Beat
+	Lateness   time.Duration
+	Pauses     health.Pauses
+	RoundTrips map[uint64]health.RoundTrip // by the other node
 
 	CatalogUnheard []uint64 // Replica.Unheard of its replica of the catalog
 

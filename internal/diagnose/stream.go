@@ -115,7 +115,7 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 	}
 	if st.Replicas > 1 {
 		f.because("Each ack also waits for one network round trip between the nodes.")
-		if best, _, _ := s.roundTrips(s.Asked); best.Mean > 0 {
+		if best := s.verdict(s.Asked).Trip; best.Mean > 0 {
 			f.because("That takes %s from node %d.", prose.Span(best.Mean), s.Asked)
 		}
 	}

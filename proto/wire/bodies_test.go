@@ -20,6 +20,7 @@ type (
 	welcomeBody  struct{ Welcome }
 	authBody     struct{ Auth }
 	goawayBody   struct{ Goaway }
+	healthBody   struct{ Health }
 	ratesBody    struct{ Rates }
 	distanceBody struct{ Distance }
 	lagBody      struct{ Lag }
@@ -72,6 +73,7 @@ func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.A
 func (b *welcomeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *healthBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *ratesBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *distanceBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *lagBody) frame(dst []byte, _ Op, corr uint32) []byte       { return b.AppendTo(dst, corr) }
@@ -240,6 +242,8 @@ func newBody(op Op, version uint8) body {
 		return new(lagBody)
 	case OpBacklog:
 		return new(backlogBody)
+	case OpHealth:
+		return new(healthBody)
 	case OpRates:
 		return new(ratesBody)
 	case OpGoaway:

@@ -109,6 +109,7 @@ var vectors = []vector{
 	{"pong", OpPong, 0, &pingBody{Ping{0x0123456789abcdef}}},
 	{"goaway", OpGoaway, 0, &goawayBody{Goaway{Code: CodeShutdown, Drain: 10 * time.Second, Address: "127.0.0.1:7421", Message: "the node is stopping"}}},
 	{"distance", OpDistance, 3, &distanceBody{Distance{Microseconds: 50_000}}},
+	{"health", OpHealth, 0, &healthBody{Health{Sick: []SickNode{{ID: 2, Hangs: true}}}}},
 	{"rates", OpRates, 0, &ratesBody{Rates{Bytes: 1 << 20, Records: 100}}},
 	{"error", OpError, 3, &errorBody{Error{
 		Code: CodeSequenceGap, Bits: ErrorRetriable | ErrorOneBatch, RetryAfter: 5 * time.Millisecond,

@@ -7,15 +7,16 @@ type Op uint8
 
 // These are the ops of version 1. Their numbers are never reused.
 const (
-	OpHello    Op = 1 // to node: versions, role, limits and credentials of the client
-	OpWelcome  Op = 2 // to client: the agreed version and limits
-	OpAuth     Op = 3 // both: a step of authentication between HELLO and WELCOME
-	OpPing     Op = 4 // both
-	OpPong     Op = 5 // both: answers PING
-	OpGoaway   Op = 6 // to client: finish and reconnect to another node
-	OpError    Op = 7 // both: a typed error
-	OpOK       Op = 8 // to client: success, without further data
-	OpRates    Op = 9 // to client: how fast its quotas let it publish; needs FeatureRates
+	OpHello    Op = 1  // to node: versions, role, limits and credentials of the client
+	OpWelcome  Op = 2  // to client: the agreed version and limits
+	OpAuth     Op = 3  // both: a step of authentication between HELLO and WELCOME
+	OpPing     Op = 4  // both
+	OpPong     Op = 5  // both: answers PING
+	OpGoaway   Op = 6  // to client: finish and reconnect to another node
+	OpError    Op = 7  // both: a typed error
+	OpOK       Op = 8  // to client: success, without further data
+	OpRates    Op = 9  // to client: how fast its quotas let it publish; needs FeatureRates
+	OpHealth   Op = 10 // to client: which nodes are sick; needs FeatureHealth
 	OpMetadata Op = 16
 	OpTopology Op = 17 // to client: answers METADATA and STREAM_CREATE; also sent with Corr 0 after changes
 	OpCreate   Op = 18 // STREAM_CREATE
@@ -55,7 +56,7 @@ var opNames = [256]string{
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
 	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL",
-	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED",
+	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED", OpHealth: "HEALTH",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -80,6 +80,8 @@ const (
 	FeatureLastTime Features = 33554432
 	// FeatureAbout lets an ERROR name what it concerns, also one that answers HELLO: Error.About.
 	FeatureAbout Features = 67108864
+	// FeatureHealth tells a client which nodes are sick (HEALTH).
+	FeatureHealth Features = 134217728
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

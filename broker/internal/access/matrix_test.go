@@ -200,8 +200,9 @@ var wireMatrix = map[wire.Op][]cell{
 	wire.OpWelcome: notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
-	wire.OpRaft: notForClients(wire.OpRaft),
-	wire.OpDups: notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates), wire.OpDistance: notForClients(wire.OpDistance),
+	wire.OpRaft:   notForClients(wire.OpRaft),
+	wire.OpHealth: notForClients(wire.OpHealth),
+	wire.OpDups:   notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates), wire.OpDistance: notForClients(wire.OpDistance),
 	wire.OpDeliver: notForClients(wire.OpDeliver), wire.OpSettled: notForClients(wire.OpSettled), wire.OpSettings: notForClients(wire.OpSettings),
 }
 

@@ -37,7 +37,8 @@ func TestWhatDrawsOnTheReserve(t *testing.T) {
 			tc.times--
 			return tc.fault
 		}
-		err := tc.do(&Dir{Fs: reserveFS{files, &reserve{fs: files}}})
+		r := &reserve{fs: files}
+		err := tc.do(&Dir{Fs: reserveFS{files, r}, reserve: r})
 		if drawn := whole - len(files.ReadFile(reserveFile)); drawn != tc.drawn || (err != nil) != tc.fails || tc.fails && !errors.Is(err, tc.fault) {
 			t.Errorf("%s: drew %d bytes, want %d; %v", name, drawn, tc.drawn, err)
 		}

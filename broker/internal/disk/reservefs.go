@@ -10,8 +10,8 @@ type reserveFS struct {
 
 // withoutReserve returns the directory for notes that the node writes again and again, and can do without.
 func (d *Dir) withoutReserve() *Dir {
-	if fsys, ok := d.Fs.(reserveFS); ok {
-		return &Dir{Dir: d.Dir, Fs: fsys.FS}
+	if d.reserve != nil {
+		return &Dir{Dir: d.Dir, Fs: timedFS{d.reserve.fs, &d.Stalls}}
 	}
 	return d
 }

@@ -15,7 +15,7 @@ func TestSpareFiles(t *testing.T) {
 	files := crashfs.New()
 	files.WriteFile(reserveFile, make([]byte, directoryDraw))
 	r := &reserve{fs: likeXFS{files}}
-	d := &Dir{Fs: reserveFS{files, r}}
+	d := &Dir{Fs: reserveFS{files, r}, reserve: r}
 	check := func(err error, want int) {
 		t.Helper()
 		if spares, _ := files.List(spareDir); err != nil || len(spares) != want {

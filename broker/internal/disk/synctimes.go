@@ -43,7 +43,7 @@ func (s *SyncTimes) Median(now time.Time) time.Duration {
 	s.mu.Lock()
 	latest := s.latest
 	s.mu.Unlock()
-	var all []time.Duration
+	all := make([]time.Duration, 0, syncsKept)
 	for _, one := range latest {
 		if now.Sub(one.ended) <= syncsMaxAge {
 			all = append(all, one.took)

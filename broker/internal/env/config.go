@@ -100,6 +100,8 @@ type Config struct {
 	// MaxFormat keeps the whole cluster from beginning to use a newer data format, so that a rollback stays possible.
 	// From cluster.LeastMaxFormat to cluster.NewestFormat. Default: no limit.
 	MaxFormat int
+	// ProbationOff lets a sick node lead until its links or its writes time out. Give all nodes the same value. Default: false.
+	ProbationOff bool
 	// Zone names the place that may fail as a whole and in which the node runs, such as a rack or an availability zone. The replicas of a
 	// partition go to different zones. At most 63 letters, digits, '.', '_' and '-'. Default: none; then the node counts as a zone of its own.
 	Zone string

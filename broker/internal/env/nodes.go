@@ -3,6 +3,7 @@ package env
 import (
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 
 	"github.com/tidewire/tidewire/cluster"
@@ -53,7 +54,8 @@ func (env *Env) NodeOf(server raft.ServerID) uint64 {
 
 // NumberIn returns the number of the node in the name of a server, also of one that was replaced.
 func NumberIn(server raft.ServerID) (node uint64) {
-	_, _ = fmt.Sscanf(string(server), "%d.", &node)
+	number, _, _ := strings.Cut(string(server), ".")
+	node, _ = strconv.ParseUint(number, 10, 64)
 	return node
 }
 

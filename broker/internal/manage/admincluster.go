@@ -68,15 +68,8 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	s.Budgets = mg.keyBudgets()
 	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
-	if d := mg.lateness.Load(); d != nil {
-		s.Lateness, s.Pauses = d.mean, d.pauses
-	}
-	s.RoundTrips = make(map[uint64]diagnose.RoundTrip)
-	if mg.Clustered {
-		mg.peers.Mux.RoundTrips(func(server raft.ServerID, least, mean time.Duration) {
-			s.RoundTrips[mg.NodeOf(server)] = diagnose.RoundTrip{Least: least, Mean: mean}
-		})
-	}
+	r := mg.peers.Monitor.Report()
+	s.Beat, s.Lateness, s.Pauses, s.RoundTrips = r.Beat, r.Lateness, r.Pauses, r.RoundTrips
 	s.Hosts, s.Load.Busiest = mg.Clients.Hosts(diagnose.MostHosts), mg.Clients.Busiest(time.Now())
 	if s.Load.Open, s.Load.Limit = int(mg.Connections.Load()), mg.Config().MaxConnections; s.Load.High() {
 		s.Load.Holder, s.Load.Held = mg.Clients.MostConnected()
@@ -124,7 +117,7 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: mg.AddressOf(m.Server()), Role: mg.roleOf(mg.Catalog.Group(), m.Server()),
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
 			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow,
-			External: mg.ExternalOf(m.Server())}
+			External: mg.ExternalOf(m.Server()), Probation: m.Probation}
 		if one.NewestFormat = m.Knows(); id == mg.Identity.Node {
 			one.Heard, one.NewestFormat = time.Now(), cluster.NewestFormat
 		}

@@ -56,8 +56,8 @@ type Manager struct {
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
 	judged       atomic.Pointer[judged]         // nil before the first examination
-	lateness     atomic.Pointer[delays]         // see MeasureLateness
-	elected      atomic.Bool                    // after the start, all partitions have had the time to elect a leader
+
+	elected atomic.Bool // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.

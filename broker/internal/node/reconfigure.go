@@ -31,6 +31,7 @@ var reloadable = map[string]bool{
 	"SlowConsumerTimeout": true,
 	"ClockSettle":         true,
 	"MinFree":             true,
+	"ProbationOff":        true,
 	"MoveRate":            true,
 	"AutopilotDownAfter":  true,
 	"AutopilotSlowAfter":  true,

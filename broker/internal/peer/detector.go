@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -8,10 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/raft"
 )
 
-// detector notices that another node is gone long before Raft's timers do. The groups that the node led then elect another leader at once.
+// detector has the groups of another node elect new leaders long before Raft's timers do: if its link is lost, or if it hangs (Monitor).
 // One node alone may be wrong, as only its own link may be broken. So a replica stands for election only after a majority of its group's
 // voters have lost the leader.
 type detector struct {
@@ -90,8 +92,8 @@ func (d *detector) returned(server raft.ServerID) {
 	}
 }
 
-// failed is called when gossip says that a server does not answer any node. It does not block. The detector may have asked the other nodes
-// before a majority had lost the server, so it checks again. If this node still has a link to the server, nothing happens.
+// failed is called when a server hangs, or when gossip says that it does not answer any node. It does not block. The
+// detector may have asked the other nodes before a majority had lost the server, so it checks again.
 func (d *detector) failed(server raft.ServerID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -125,7 +127,7 @@ func (d *detector) suspects(server raft.ServerID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, down := d.down[server]
-	return down && (d.gone[server] || time.Since(since) >= downAfter)
+	return down && (d.gone[server] || time.Since(since) >= downAfter) || d.peers.Monitor.Hangs(server)
 }
 
 // suspectsSoon answers another node that asks the same. That node may have noticed the loss a moment earlier, so suspectsSoon waits a
@@ -227,13 +229,15 @@ func (d *detector) turn(g *raft.Group, leader raft.ServerID, agree []raft.Server
 			}
 		}
 	}
-	slices.Sort(left)
-	me := slices.Index(left, d.peers.Self)
-	if me < 0 || len(left) < len(voters)/2+1 {
+	if !slices.Contains(left, d.peers.Self) || len(left) < len(voters)/2+1 {
 		return 0, false
 	}
+	slices.Sort(left)
 	first := int(g.ID() % uint64(len(left))) // so that the remaining nodes share what the lost node led
-	return (me - first + len(left)) % len(left), true
+	left = slices.Concat(left[first:], left[:first])
+	unfit := d.peers.Monitor.Unfit()
+	slices.SortStableFunc(left, func(a, b raft.ServerID) int { return cmp.Compare(unfit[env.NumberIn(a)], unfit[env.NumberIn(b)]) })
+	return slices.Index(left, d.peers.Self), true
 }
 
 // agreeing returns the servers that have lost the other one too, including this one.
@@ -241,7 +245,7 @@ func (d *detector) agreeing(server raft.ServerID) []raft.ServerID {
 	ctx, cancel := context.WithTimeout(d.ctx, agreeTime)
 	defer cancel()
 	agree := []raft.ServerID{d.peers.Self}
-	others := slices.DeleteFunc(d.peers.LinkedServers(), func(other raft.ServerID) bool { return other == server })
+	others := slices.DeleteFunc(d.peers.WorkingServers(), func(other raft.ServerID) bool { return other == server })
 	for r := range AskEach(ctx, d.peers, others, func(ctx context.Context, to raft.ServerID) ([]byte, error) {
 		return d.peers.askRaw(ctx, to, askSuspects, []byte(server))
 	}) {

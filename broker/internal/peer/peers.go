@@ -45,6 +45,7 @@ type Peers struct {
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
 	detector *detector
+	Monitor  *Monitor
 	gossip   *gossip
 
 	// These are set before the node listens.
@@ -101,7 +102,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
 	ps.hearing = newHearing()
 	Handle(ps, askStamp, ps.stamps.answer)
-	ps.detector = newDetector(ps)
+	ps.detector, ps.Monitor = newDetector(ps), newMonitor(ps)
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
@@ -120,7 +121,8 @@ func (ps *Peers) Start() {
 	}
 	ps.run = cluster.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
-	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
+	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer,
+		Beat: ps.Monitor.hear, Link: ps.linked, Logger: ps.Log.Named("peers")})
 }
 
 // Member describes this start of this node.
@@ -196,6 +198,7 @@ func (ps *Peers) linked(l raft.Link) {
 		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
 	}
 	if !l.Up {
+		ps.Monitor.forget(l.To)
 		ps.OnLost(ps.AddressOfServer(l.To))
 	}
 }
@@ -424,6 +427,7 @@ func (ps *Peers) Follow() {
 	for _, l := range ps.Mux.Links() {
 		if !wanted[l.To] && len(wanted) > 0 {
 			ps.Mux.Forget(l.To)
+			ps.Monitor.forget(l.To)
 		}
 	}
 	ps.mu.Lock()
@@ -514,6 +518,7 @@ func (ps *Peers) Disconnect() {
 // Stop ends all connections with other nodes.
 func (ps *Peers) Stop() {
 	if !ps.Clustered {
+		ps.detector.stop()
 		return
 	}
 	ps.closeAccepted()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -196,6 +197,11 @@ func (ps *Peers) LinkedServers() (servers []raft.ServerID) {
 		}
 	}
 	return servers
+}
+
+// WorkingServers returns those of LinkedServers that do not hang.
+func (ps *Peers) WorkingServers() []raft.ServerID {
+	return slices.DeleteFunc(ps.LinkedServers(), ps.Monitor.Hangs)
 }
 
 // ConnectedServers returns this server, and those to which it has a link.

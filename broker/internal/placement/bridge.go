@@ -78,11 +78,11 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 	return ""
 }
 
-// wouldKeep reports whether a server would keep the leadership of a group. It hands it back at once if it is drained, or if its replica
+// wouldKeep reports whether a server would keep the leadership of a group. It hands it back at once if it is not fit, or if its replica
 // moves away.
 func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
 	state, node := pl.Catalog.State(), pl.MemberOf(server)
-	if node == nil || !state.MayLead(node.ID) {
+	if node == nil || !pl.fit(state, node.ID) {
 		return false
 	}
 	p := pl.replicas.Partitions.Group(g.ID())

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -28,6 +29,9 @@ func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.Serv
 	p := pl.replicas.Partitions.Group(g.ID())
 	if p != nil {
 		p.Lead.Given.Store(true)
+	}
+	if to == "" && len(pl.peers.Monitor.Unfit()) > 0 { // Raft might choose a sick node
+		to, _ = pl.heir(pl.Catalog.State(), g, 0)
 	}
 	err := g.Transfer(ctx, to)
 	if err != nil && p != nil {
@@ -61,14 +65,12 @@ func (pl *Placer) HandOver(ctx context.Context) {
 	all.Wait()
 }
 
-// mostSyncsPerWrite tells a hung disk from a slow one, on which elections would cost more than the wait for the write.
-const mostSyncsPerWrite = 10
-
 // HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its idle
-// groups would not elect another leader, because none of their own writes hangs.
+// groups would not elect another leader, because none of their own writes hangs. The other nodes depose it sooner,
+// unless probation is off or they run an older build.
 func (pl *Placer) HandOverWhileStalled() {
 	for range pl.Every(time.Second) {
-		if pl.Stalled.Load() && pl.replicas.WriteAge() > mostSyncsPerWrite*pl.disk.SyncTimes.Median(time.Now()) {
+		if pl.Stalled.Load() && health.DiskHangs(pl.replicas.WriteAge(), pl.disk.SyncTimes.Median(time.Now())) {
 			pl.HandOver(pl.Ctx)
 			pl.Pause(replica.TransferTime) // each failure is logged
 		}
@@ -78,8 +80,6 @@ func (pl *Placer) HandOverWhileStalled() {
 const (
 	// claimAfter is how long a node waits after it has lost a leadership, or asked for it in vain, before it asks again.
 	claimAfter = time.Second
-	// claimLimit is the longest wait.
-	claimLimit = 10 * time.Minute
 	// claimParallel is how many leaderships a node asks for, or gives up, at a time.
 	claimParallel = 8
 )
@@ -88,7 +88,7 @@ const (
 // called again soon.
 func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *cluster.Partition) (again bool) {
 	l, now := &p.Lead, time.Now()
-	if !state.MayLead(pl.Identity.Node) {
+	if !pl.fit(state, pl.Identity.Node) {
 		l.Preferred, l.Wanted = 0, false // as after a start, once the node may lead again
 		l.Lost.Store(false)
 		return p.Raft.IsLeader() && pl.giveUp(state, p.Raft.Group(), at.Wanted()[0], l)
@@ -97,12 +97,11 @@ func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *clu
 		return false
 	}
 	mine := at.Nodes[0] == pl.Identity.Node
-	if l.Preferred != at.Nodes[0] || state.Rebalance && (!l.Wanted || l.Wait > 0) {
-		l.Preferred, l.Wanted, l.Next, l.Wait = at.Nodes[0], true, now, 0
+	if l.Preferred != at.Nodes[0] || state.Rebalance && !l.Wanted {
+		l.Preferred, l.Wanted, l.Next = at.Nodes[0], true, now
 	}
 	if l.Lost.Swap(false) {
-		l.Wait = min(max(2*l.Wait, claimAfter), claimLimit)
-		l.Wanted, l.Next = true, now.Add(l.Wait)
+		l.Wanted, l.Next = true, now.Add(claimAfter)
 	}
 	if l.Wanted = l.Wanted && mine && !p.Raft.IsLeader(); !l.Wanted {
 		return false
@@ -117,7 +116,7 @@ func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *clu
 		!l.Changes.CompareAndSwap(false, true) {
 		return true
 	}
-	l.Next = now.Add(max(l.Wait, claimAfter))
+	l.Next = now.Add(claimAfter)
 	if !pl.Requests.Go(func() { defer l.Changes.Store(false); pl.claimLeadership(p) }) {
 		l.Changes.Store(false)
 	}
@@ -139,11 +138,12 @@ func (pl *Placer) claimLeadership(p *replica.Partition) {
 	}
 }
 
-// giveUp hands the leadership of a group to a node that may lead. It does not block. It returns false if there is no such node; then
+// giveUp hands the leadership of a group to a fitter node. It does not block. It returns false if there is no such node; then
 // this one goes on, because somebody has to lead.
 func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
-	to := pl.heir(state, g, preferred)
-	if to == "" {
+	to, theirs := pl.heir(state, g, preferred)
+	mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node)
+	if to == "" || theirs >= mine || mine == health.Hanging { // the others elect then, and a transfer would depose the winner
 		return false
 	}
 	if time.Now().Before(l.Next) || !l.Changes.CompareAndSwap(false, true) {
@@ -164,30 +164,36 @@ func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, 
 	return true
 }
 
-// heir returns the voter that should lead the group instead of this node, or "" if every other one may not lead or is not connected.
-func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) raft.ServerID {
-	up := pl.peers.ConnectedServers()
+// fit reports whether nothing keeps a node from leading.
+func (pl *Placer) fit(state *cluster.State, node uint64) bool {
+	return pl.peers.Monitor.Fitness(state, node) == health.Fit
+}
+
+// heir returns the other voter that would lead the group best, or "" if none is connected.
+func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
+	up := pl.peers.LinkedServers()
 	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
-		node := state.Nodes[pl.NodeOf(m.Server)]
-		return !m.Voter || m.Server == pl.Self || node == nil || !state.MayLead(node.ID) || !slices.Contains(up, m.Server)
+		return !m.Voter || state.Nodes[pl.NodeOf(m.Server)] == nil || !slices.Contains(up, m.Server)
 	})
 	if len(able) == 0 {
-		return ""
+		return "", 0
 	}
-	return slices.MaxFunc(able, func(a, b raft.Member) int {
-		if is := pl.NodeOf(a.Server) == preferred; is != (pl.NodeOf(b.Server) == preferred) {
-			if is {
-				return 1
-			}
-			return -1
+	fitness := func(m raft.Member) health.Fitness { return pl.peers.Monitor.Fitness(state, pl.NodeOf(m.Server)) }
+	rank := func(m raft.Member) int {
+		if pl.NodeOf(m.Server) == preferred {
+			return 0
 		}
-		return cmp.Compare(a.Matched, b.Matched)
-	}).Server
+		return 1
+	}
+	best := slices.MinFunc(able, func(a, b raft.Member) int {
+		return cmp.Or(cmp.Compare(fitness(a), fitness(b)), rank(a)-rank(b), cmp.Compare(b.Matched, a.Matched))
+	})
+	return best.Server, fitness(best)
 }
 
 // keepCatalogLed has another node lead the catalog if this one may not lead.
 func (pl *Placer) keepCatalogLed(state *cluster.State) {
-	if g := pl.Catalog.Group(); !state.MayLead(pl.Identity.Node) && g.IsLeader() {
+	if g := pl.Catalog.Group(); !pl.fit(state, pl.Identity.Node) && g.IsLeader() {
 		pl.giveUp(state, g, 0, &pl.catalogLead)
 	}
 }

@@ -109,7 +109,7 @@ func inPlace(state *cluster.State, statuses map[uint64]NodeStatus) bool {
 				}
 			}
 			first := state.Nodes[p.Nodes[0]]
-			if first == nil || !state.MayLead(first.ID) {
+			if first == nil || !state.MayLead(first.ID) || first.Probation.Active() {
 				continue
 			}
 			if _, answers := statuses[first.ID]; answers && on.Leader() != first.Server() {

@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -54,15 +55,16 @@ type NodeStatus struct {
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 
 	// These come with Activity.
-	Load        diagnose.ConnectionLoad       `json:"load,omitzero"`
-	KafkaGroups []diagnose.KafkaGroup         `json:"kafka_groups,omitempty"`
-	Budgets     []diagnose.Budget             `json:"budgets,omitempty"`
-	NoInodes    bool                          `json:"no_inodes,omitempty"`
-	Lateness    time.Duration                 `json:"lateness,omitempty"`
-	Pauses      diagnose.Pauses               `json:"pauses,omitzero"`
-	RoundTrips  map[uint64]diagnose.RoundTrip `json:"round_trips,omitempty"`
-	Traffic     map[string]diagnose.Traffic   `json:"traffic,omitempty"`
-	Publishers  []diagnose.Publisher          `json:"publishers,omitempty"`
+	Load        diagnose.ConnectionLoad     `json:"load,omitzero"`
+	KafkaGroups []diagnose.KafkaGroup       `json:"kafka_groups,omitempty"`
+	Budgets     []diagnose.Budget           `json:"budgets,omitempty"`
+	NoInodes    bool                        `json:"no_inodes,omitempty"`
+	Beat        health.Beat                 `json:"beat,omitzero"`
+	Lateness    time.Duration               `json:"lateness,omitempty"`
+	Pauses      health.Pauses               `json:"pauses,omitzero"`
+	RoundTrips  map[uint64]health.RoundTrip `json:"round_trips,omitempty"`
+	Traffic     map[string]diagnose.Traffic `json:"traffic,omitempty"`
+	Publishers  []diagnose.Publisher        `json:"publishers,omitempty"`
 }
 
 // StatusRequest asks a node for its status.

@@ -33,6 +33,9 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 	if _, answers := statuses[r.To]; r.To != 0 && !answers {
 		return 0, unsafe("node %d does not answer, so it cannot lead; start it, or choose another node", r.To)
 	}
+	if r.To != 0 && state.Nodes[r.To].Probation.Strikes > 1 && state.Nodes[r.To].Probation.Active() {
+		return 0, unsafe("node %d is on probation, and would hand the leadership back; see `tidewire why node %[1]d`, or choose another node", r.To)
+	}
 	leaders := make(map[uint64]raft.ServerID)
 	terms := make(map[uint64]uint64)
 	for _, s := range statuses {

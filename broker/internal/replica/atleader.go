@@ -36,7 +36,7 @@ func (rs *Replicas) atLeader(ctx context.Context, key Key, again func(error) boo
 			return false, err
 		}
 		if leader != "" {
-			err = atleader.Await(ctx, leader, current, func(ctx context.Context) error {
+			err = atleader.Await(ctx, leader, again, current, func(ctx context.Context) error {
 				return rs.peers.Ask(ctx, leader, q, request, reply)
 			})
 		}

@@ -26,10 +26,9 @@ type Leadership struct {
 	Changes atomic.Bool // a goroutine asks for the leadership, or hands it over
 
 	// Only KeepMembers uses these.
-	Preferred uint64        // the node that the catalog preferred at the last look; 0: there was no look
-	Wanted    bool          // this node asks for the leadership
-	Next      time.Time     // when it may ask
-	Wait      time.Duration // after the last loss: twice as long each time, so that a node that is often cut off does not ask all the time
+	Preferred uint64    // the node that the catalog preferred at the last look; 0: there was no look
+	Wanted    bool      // this node asks for the leadership
+	Next      time.Time // when it may ask
 }
 
 // leadershipChanged is called when this node begins to lead a partition, and when it stops. It must not block.

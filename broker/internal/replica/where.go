@@ -96,7 +96,7 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, fir
 	}
 	poll, cancel := context.WithTimeout(ctx, peer.StatusTime/4) // a silent replica must leave time to ask the others
 	defer cancel()
-	leaders, linked := rs.Leaders(poll, slices.Collect(maps.Keys(elsewhere))...), rs.peers.LinkedServers()
+	leaders, linked := rs.Leaders(poll, slices.Collect(maps.Keys(elsewhere))...), rs.peers.WorkingServers()
 	for key, at := range elsewhere {
 		server := leaders[key] // any other replica may have a hung or full disk
 		if !slices.Contains(linked, server) {
@@ -125,14 +125,13 @@ func (rs *Replicas) askReplicas(ctx context.Context, groups map[raft.ServerID][]
 	})
 }
 
-// reachable returns a server with a replica of a partition that this node does not hold. It prefers one to which this node has a
-// connection.
+// reachable returns a server with a replica of a partition that this node does not hold. It prefers one that works.
 func (rs *Replicas) reachable(p *cluster.Partition) raft.ServerID {
 	state := rs.Catalog.State()
-	for _, l := range rs.peers.Links() {
+	for _, server := range rs.peers.WorkingServers() {
 		for _, id := range rs.readNodes(p, nil) {
-			if m := state.Nodes[id]; m != nil && m.Server() == l.To && l.Up {
-				return l.To
+			if m := state.Nodes[id]; m != nil && m.Server() == server {
+				return server
 			}
 		}
 	}

@@ -137,6 +137,11 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 		{"kill", 3, func(w *jobWorld) { w.leader("jobs").kill() }},
 		{"power cut", 3, func(w *jobWorld) { w.leader("jobs").cutPower() }},
 		{"partition", 3, func(w *jobWorld) { w.leader("jobs").isolate() }},
+		{"hung disk", 3, func(w *jobWorld) { w.leader("jobs").hangDisk(true) }},
+		{"pause", 3, func(w *jobWorld) {
+			w.leader("jobs").pause(true)
+			time.AfterFunc(500*time.Millisecond+rand.N(time.Second), w.heal)
+		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newJobWorld(newUpgradedCluster(t, c.nodes))

@@ -18,7 +18,7 @@ import (
 )
 
 // lastingFaults hit one node, so clients must make progress while they last.
-var lastingFaults = []string{"kill", "power", "stop", "isolate", "oneway", "hungdisk", "fulldisk", "eio", "clock"}
+var lastingFaults = []string{"kill", "power", "stop", "isolate", "oneway", "hungdisk", "fulldisk", "eio", "clock", "freeze", "stutter", "stalls"}
 
 var progressLimit = flag.Duration("limit", 20*time.Second, "how long a call may take while a fault lasts")
 

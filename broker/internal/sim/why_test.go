@@ -113,7 +113,7 @@ func TestWhyAnswersWhileVotesHang(t *testing.T) {
 
 // A drain cannot fix a slow disk, but publishers stop waiting for it.
 func TestDrainAdviceWorks(t *testing.T) {
-	w := newCluster(t, 3)
+	w := newClusterWithoutProbation(t)
 	w.create(&adminv1.Stream{Name: "a"})
 	m, c, acked := w.leader("a"), w.connect(), ledger{}
 	m.disk.SyncTime = 200 * time.Millisecond

@@ -618,8 +618,10 @@ type Member struct {
 	NewestFormat uint32 `protobuf:"varint,17,opt,name=newest_format,json=newestFormat,proto3" json:"newest_format,omitempty"`
 	// Address for outside clients, from the node's setting advertise-external. Empty if it has none.
 	ExternalAddress string `protobuf:"bytes,18,opt,name=external_address,json=externalAddress,proto3" json:"external_address,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Absent unless the node is on probation.
+	Probation     *Probation `protobuf:"bytes,19,opt,name=probation,proto3" json:"probation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
@@ -778,6 +780,77 @@ func (x *Member) GetExternalAddress() string {
 	return ""
 }
 
+func (x *Member) GetProbation() *Probation {
+	if x != nil {
+		return x.Probation
+	}
+	return nil
+}
+
+// Probation keeps a node that was sick from leading, unless no other node can lead. UndrainNode ends it.
+type Probation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "silent", "disk-hangs", "pauses", "disk-stalls" or "network-stalls". Later versions may add causes.
+	Cause string `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	// 1 after a single hang. It rises with relapses.
+	Strikes uint32 `protobuf:"varint,2,opt,name=strikes,proto3" json:"strikes,omitempty"`
+	// For how long the node must be healthy before the probation ends.
+	Term          *durationpb.Duration `protobuf:"bytes,3,opt,name=term,proto3" json:"term,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Probation) Reset() {
+	*x = Probation{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Probation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Probation) ProtoMessage() {}
+
+func (x *Probation) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Probation.ProtoReflect.Descriptor instead.
+func (*Probation) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Probation) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Probation) GetStrikes() uint32 {
+	if x != nil {
+		return x.Strikes
+	}
+	return 0
+}
+
+func (x *Probation) GetTerm() *durationpb.Duration {
+	if x != nil {
+		return x.Term
+	}
+	return nil
+}
+
 type GetActivityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -786,7 +859,7 @@ type GetActivityRequest struct {
 
 func (x *GetActivityRequest) Reset() {
 	*x = GetActivityRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +871,7 @@ func (x *GetActivityRequest) String() string {
 func (*GetActivityRequest) ProtoMessage() {}
 
 func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +884,7 @@ func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
 func (*GetActivityRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 // Rates and means are those of the last 10 to 15 seconds.
@@ -829,7 +902,7 @@ type GetActivityResponse struct {
 
 func (x *GetActivityResponse) Reset() {
 	*x = GetActivityResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +914,7 @@ func (x *GetActivityResponse) String() string {
 func (*GetActivityResponse) ProtoMessage() {}
 
 func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +927,7 @@ func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
 func (*GetActivityResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetActivityResponse) GetTime() *timestamppb.Timestamp {
@@ -924,7 +997,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1009,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1022,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeActivity) GetNode() uint64 {
@@ -1093,7 +1166,7 @@ type SizeLimit struct {
 
 func (x *SizeLimit) Reset() {
 	*x = SizeLimit{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1178,7 @@ func (x *SizeLimit) String() string {
 func (*SizeLimit) ProtoMessage() {}
 
 func (x *SizeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1191,7 @@ func (x *SizeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeLimit.ProtoReflect.Descriptor instead.
 func (*SizeLimit) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SizeLimit) GetStream() string {
@@ -1176,7 +1249,7 @@ type StreamActivity struct {
 
 func (x *StreamActivity) Reset() {
 	*x = StreamActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1261,7 @@ func (x *StreamActivity) String() string {
 func (*StreamActivity) ProtoMessage() {}
 
 func (x *StreamActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1274,7 @@ func (x *StreamActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamActivity.ProtoReflect.Descriptor instead.
 func (*StreamActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StreamActivity) GetName() string {
@@ -1304,7 +1377,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1389,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1402,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TransferLeadershipRequest) GetStream() string {
@@ -1370,7 +1443,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1455,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1468,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TransferLeadershipResponse) GetMoved() uint32 {
@@ -1422,7 +1495,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1507,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1520,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Work) GetPartitions() uint32 {
@@ -1490,7 +1563,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1502,7 +1575,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1515,7 +1588,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DrainNodeRequest) GetNode() uint64 {
@@ -1545,7 +1618,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1630,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1643,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DrainNodeResponse) GetWork() *Work {
@@ -1599,7 +1672,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1684,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1697,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UndrainNodeRequest) GetNode() uint64 {
@@ -1649,7 +1722,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1661,7 +1734,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1674,7 +1747,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 type RemoveNodeRequest struct {
@@ -1691,7 +1764,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1703,7 +1776,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1716,7 +1789,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeRequest) GetNode() uint64 {
@@ -1755,7 +1828,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1840,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1853,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveNodeResponse) GetWork() *Work {
@@ -1816,7 +1889,7 @@ type KeepNodeRequest struct {
 
 func (x *KeepNodeRequest) Reset() {
 	*x = KeepNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1828,7 +1901,7 @@ func (x *KeepNodeRequest) String() string {
 func (*KeepNodeRequest) ProtoMessage() {}
 
 func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1841,7 +1914,7 @@ func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeRequest.ProtoReflect.Descriptor instead.
 func (*KeepNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *KeepNodeRequest) GetNode() uint64 {
@@ -1866,7 +1939,7 @@ type KeepNodeResponse struct {
 
 func (x *KeepNodeResponse) Reset() {
 	*x = KeepNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1878,7 +1951,7 @@ func (x *KeepNodeResponse) String() string {
 func (*KeepNodeResponse) ProtoMessage() {}
 
 func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1891,7 +1964,7 @@ func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeResponse.ProtoReflect.Descriptor instead.
 func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 type RebalanceRequest struct {
@@ -1906,7 +1979,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +1991,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[25]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2004,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RebalanceRequest) GetStop() bool {
@@ -1958,7 +2031,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2043,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[26]
+	mi := &file_admin_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2056,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RebalanceResponse) GetWork() *Work {
@@ -2005,7 +2078,7 @@ type ListMovesRequest struct {
 
 func (x *ListMovesRequest) Reset() {
 	*x = ListMovesRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[27]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2090,7 @@ func (x *ListMovesRequest) String() string {
 func (*ListMovesRequest) ProtoMessage() {}
 
 func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[27]
+	mi := &file_admin_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2103,7 @@ func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesRequest.ProtoReflect.Descriptor instead.
 func (*ListMovesRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListMovesRequest) GetStream() string {
@@ -2059,7 +2132,7 @@ type ListMovesResponse struct {
 
 func (x *ListMovesResponse) Reset() {
 	*x = ListMovesResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[28]
+	mi := &file_admin_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2144,7 @@ func (x *ListMovesResponse) String() string {
 func (*ListMovesResponse) ProtoMessage() {}
 
 func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[28]
+	mi := &file_admin_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2157,7 @@ func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesResponse.ProtoReflect.Descriptor instead.
 func (*ListMovesResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListMovesResponse) GetMoves() []*Move {
@@ -2126,7 +2199,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[29]
+	mi := &file_admin_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2211,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[29]
+	mi := &file_admin_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2224,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Move) GetStream() string {
@@ -2255,7 +2328,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\aProblem\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"\x9c\x04\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"\xd8\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
@@ -2278,7 +2351,12 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12\x12\n" +
 	"\x04slow\x18\x10 \x01(\bR\x04slow\x12#\n" +
 	"\rnewest_format\x18\x11 \x01(\rR\fnewestFormat\x12)\n" +
-	"\x10external_address\x18\x12 \x01(\tR\x0fexternalAddress\"\x14\n" +
+	"\x10external_address\x18\x12 \x01(\tR\x0fexternalAddress\x12:\n" +
+	"\tprobation\x18\x13 \x01(\v2\x1c.tidewire.admin.v1.ProbationR\tprobation\"j\n" +
+	"\tProbation\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x18\n" +
+	"\astrikes\x18\x02 \x01(\rR\astrikes\x12-\n" +
+	"\x04term\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04term\"\x14\n" +
 	"\x12GetActivityRequest\"\xb9\x01\n" +
 	"\x13GetActivityResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +
@@ -2408,7 +2486,7 @@ func file_admin_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_admin_v1_cluster_proto_rawDescData
 }
 
-var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),          // 0: tidewire.admin.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),         // 1: tidewire.admin.v1.GetClusterResponse
@@ -2419,32 +2497,33 @@ var file_admin_v1_cluster_proto_goTypes = []any{
 	(*Remedy)(nil),                     // 6: tidewire.admin.v1.Remedy
 	(*Problem)(nil),                    // 7: tidewire.admin.v1.Problem
 	(*Member)(nil),                     // 8: tidewire.admin.v1.Member
-	(*GetActivityRequest)(nil),         // 9: tidewire.admin.v1.GetActivityRequest
-	(*GetActivityResponse)(nil),        // 10: tidewire.admin.v1.GetActivityResponse
-	(*NodeActivity)(nil),               // 11: tidewire.admin.v1.NodeActivity
-	(*SizeLimit)(nil),                  // 12: tidewire.admin.v1.SizeLimit
-	(*StreamActivity)(nil),             // 13: tidewire.admin.v1.StreamActivity
-	(*TransferLeadershipRequest)(nil),  // 14: tidewire.admin.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 15: tidewire.admin.v1.TransferLeadershipResponse
-	(*Work)(nil),                       // 16: tidewire.admin.v1.Work
-	(*DrainNodeRequest)(nil),           // 17: tidewire.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),          // 18: tidewire.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),         // 19: tidewire.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),        // 20: tidewire.admin.v1.UndrainNodeResponse
-	(*RemoveNodeRequest)(nil),          // 21: tidewire.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 22: tidewire.admin.v1.RemoveNodeResponse
-	(*KeepNodeRequest)(nil),            // 23: tidewire.admin.v1.KeepNodeRequest
-	(*KeepNodeResponse)(nil),           // 24: tidewire.admin.v1.KeepNodeResponse
-	(*RebalanceRequest)(nil),           // 25: tidewire.admin.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),          // 26: tidewire.admin.v1.RebalanceResponse
-	(*ListMovesRequest)(nil),           // 27: tidewire.admin.v1.ListMovesRequest
-	(*ListMovesResponse)(nil),          // 28: tidewire.admin.v1.ListMovesResponse
-	(*Move)(nil),                       // 29: tidewire.admin.v1.Move
-	(*timestamppb.Timestamp)(nil),      // 30: google.protobuf.Timestamp
-	(*Disk)(nil),                       // 31: tidewire.admin.v1.Disk
-	(*durationpb.Duration)(nil),        // 32: google.protobuf.Duration
-	(*DiskForecast)(nil),               // 33: tidewire.admin.v1.DiskForecast
-	(*ConsumerForecast)(nil),           // 34: tidewire.admin.v1.ConsumerForecast
+	(*Probation)(nil),                  // 9: tidewire.admin.v1.Probation
+	(*GetActivityRequest)(nil),         // 10: tidewire.admin.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),        // 11: tidewire.admin.v1.GetActivityResponse
+	(*NodeActivity)(nil),               // 12: tidewire.admin.v1.NodeActivity
+	(*SizeLimit)(nil),                  // 13: tidewire.admin.v1.SizeLimit
+	(*StreamActivity)(nil),             // 14: tidewire.admin.v1.StreamActivity
+	(*TransferLeadershipRequest)(nil),  // 15: tidewire.admin.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 16: tidewire.admin.v1.TransferLeadershipResponse
+	(*Work)(nil),                       // 17: tidewire.admin.v1.Work
+	(*DrainNodeRequest)(nil),           // 18: tidewire.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),          // 19: tidewire.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),         // 20: tidewire.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),        // 21: tidewire.admin.v1.UndrainNodeResponse
+	(*RemoveNodeRequest)(nil),          // 22: tidewire.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 23: tidewire.admin.v1.RemoveNodeResponse
+	(*KeepNodeRequest)(nil),            // 24: tidewire.admin.v1.KeepNodeRequest
+	(*KeepNodeResponse)(nil),           // 25: tidewire.admin.v1.KeepNodeResponse
+	(*RebalanceRequest)(nil),           // 26: tidewire.admin.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),          // 27: tidewire.admin.v1.RebalanceResponse
+	(*ListMovesRequest)(nil),           // 28: tidewire.admin.v1.ListMovesRequest
+	(*ListMovesResponse)(nil),          // 29: tidewire.admin.v1.ListMovesResponse
+	(*Move)(nil),                       // 30: tidewire.admin.v1.Move
+	(*timestamppb.Timestamp)(nil),      // 31: google.protobuf.Timestamp
+	(*Disk)(nil),                       // 32: tidewire.admin.v1.Disk
+	(*durationpb.Duration)(nil),        // 33: google.protobuf.Duration
+	(*DiskForecast)(nil),               // 34: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),           // 35: tidewire.admin.v1.ConsumerForecast
 }
 var file_admin_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.GetClusterResponse.cluster:type_name -> tidewire.admin.v1.Cluster
@@ -2454,49 +2533,51 @@ var file_admin_v1_cluster_proto_depIdxs = []int32{
 	3,  // 4: tidewire.admin.v1.Cluster.data_format:type_name -> tidewire.admin.v1.DataFormat
 	4,  // 5: tidewire.admin.v1.DataFormat.rollback_to:type_name -> tidewire.admin.v1.EarlierBuild
 	6,  // 6: tidewire.admin.v1.Finding.remedies:type_name -> tidewire.admin.v1.Remedy
-	30, // 7: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
-	31, // 8: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
-	30, // 9: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
-	11, // 10: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
-	13, // 11: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
-	32, // 12: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
-	32, // 13: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
-	32, // 14: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
-	33, // 15: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
-	34, // 16: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
-	12, // 17: tidewire.admin.v1.NodeActivity.size_limits:type_name -> tidewire.admin.v1.SizeLimit
-	32, // 18: tidewire.admin.v1.SizeLimit.lasts:type_name -> google.protobuf.Duration
-	32, // 19: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
-	32, // 20: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
-	32, // 21: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
-	16, // 22: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	16, // 23: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	16, // 24: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
-	29, // 25: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
-	16, // 26: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
-	0,  // 27: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
-	9,  // 28: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
-	14, // 29: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
-	17, // 30: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
-	19, // 31: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
-	21, // 32: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
-	23, // 33: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
-	25, // 34: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
-	27, // 35: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
-	1,  // 36: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
-	10, // 37: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
-	15, // 38: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
-	18, // 39: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
-	20, // 40: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
-	22, // 41: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
-	24, // 42: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
-	26, // 43: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
-	28, // 44: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
-	36, // [36:45] is the sub-list for method output_type
-	27, // [27:36] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	31, // 7: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
+	32, // 8: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
+	9,  // 9: tidewire.admin.v1.Member.probation:type_name -> tidewire.admin.v1.Probation
+	33, // 10: tidewire.admin.v1.Probation.term:type_name -> google.protobuf.Duration
+	31, // 11: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
+	12, // 12: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
+	14, // 13: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
+	33, // 14: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
+	33, // 15: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
+	33, // 16: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
+	34, // 17: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
+	35, // 18: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
+	13, // 19: tidewire.admin.v1.NodeActivity.size_limits:type_name -> tidewire.admin.v1.SizeLimit
+	33, // 20: tidewire.admin.v1.SizeLimit.lasts:type_name -> google.protobuf.Duration
+	33, // 21: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
+	33, // 22: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
+	33, // 23: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
+	17, // 24: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	17, // 25: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	17, // 26: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
+	30, // 27: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
+	17, // 28: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
+	0,  // 29: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
+	10, // 30: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
+	15, // 31: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
+	18, // 32: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
+	20, // 33: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
+	22, // 34: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
+	24, // 35: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
+	26, // 36: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
+	28, // 37: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
+	1,  // 38: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
+	11, // 39: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
+	16, // 40: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
+	19, // 41: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
+	21, // 42: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
+	23, // 43: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
+	25, // 44: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
+	27, // 45: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
+	29, // 46: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
+	38, // [38:47] is the sub-list for method output_type
+	29, // [29:38] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_cluster_proto_init() }
@@ -2511,7 +2592,7 @@ func file_admin_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_cluster_proto_rawDesc), len(file_admin_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -52,7 +52,7 @@ type ClusterServiceClient interface {
 	// DrainNode passes the leaderships of a node to other nodes. Until UndrainNode, the node leads nothing and gets no new replicas, also
 	// after a restart. It keeps the replicas that it has.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*DrainNodeResponse, error)
-	// UndrainNode ends the drain of a node. The node takes back the leaderships that it should have.
+	// UndrainNode ends the drain and the probation of a node. The node takes back the leaderships that it should have.
 	UndrainNode(ctx context.Context, in *UndrainNodeRequest, opts ...grpc.CallOption) (*UndrainNodeResponse, error)
 	// RemoveNode copies the replicas of a node to other nodes. Then the node leaves the cluster, and nobody can use its data directory any
 	// more. The call is refused if a stream would have more replicas than there are nodes, or if records would be lost.
@@ -185,7 +185,7 @@ type ClusterServiceServer interface {
 	// DrainNode passes the leaderships of a node to other nodes. Until UndrainNode, the node leads nothing and gets no new replicas, also
 	// after a restart. It keeps the replicas that it has.
 	DrainNode(context.Context, *DrainNodeRequest) (*DrainNodeResponse, error)
-	// UndrainNode ends the drain of a node. The node takes back the leaderships that it should have.
+	// UndrainNode ends the drain and the probation of a node. The node takes back the leaderships that it should have.
 	UndrainNode(context.Context, *UndrainNodeRequest) (*UndrainNodeResponse, error)
 	// RemoveNode copies the replicas of a node to other nodes. Then the node leaves the cluster, and nobody can use its data directory any
 	// more. The call is refused if a stream would have more replicas than there are nodes, or if records would be lost.

@@ -22,6 +22,7 @@ type Config struct {
 	Dial   func(ctx context.Context, to rpc.ServerID) (net.Conn, error)
 	Group  func(id uint64) rpc.Replica
 	Ask    func(ctx context.Context, from rpc.ServerID, kind uint8, request []byte) ([]byte, error)
+	Beat   func(from rpc.ServerID, beat []byte)
 	Link   func(Link)
 	Logger *zap.Logger
 }
@@ -55,6 +56,9 @@ func New(cfg Config) *Mux {
 		cfg.Ask = func(_ context.Context, _ rpc.ServerID, kind uint8, _ []byte) ([]byte, error) {
 			return nil, fmt.Errorf("%w: kind %d", rpc.ErrRefused, kind)
 		}
+	}
+	if cfg.Beat == nil {
+		cfg.Beat = func(rpc.ServerID, []byte) {}
 	}
 	if cfg.Link == nil {
 		cfg.Link = func(Link) {}

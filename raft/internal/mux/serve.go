@@ -88,6 +88,11 @@ func (s *server) run(ctx context.Context) error {
 		case *rpc.RestRequest:
 			s.rest(ctx, f, r)
 			continue
+		case asked:
+			if f.corr == NoAnswer {
+				s.mux.cfg.Beat(s.from, r.data)
+				continue
+			}
 		case *rpc.RoleRequest:
 			s.isData.Store(r.Data)
 			s.answer(ctx, f, rpc.Message{}, nil, rpc.SendWithoutBlocking)

@@ -205,7 +205,7 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 			}
 			return slices.Min(slices.Collect(maps.Keys(now)))
 		}
-		err = atleader.Await(ctx, to, current, func(ctx context.Context) error {
+		err = atleader.Await(ctx, to, atleader.NotTaken, current, func(ctx context.Context) error {
 			return s.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
 		})
 		return reply, err

@@ -5,11 +5,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/health"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -50,6 +52,7 @@ type Member struct {
 	Zone                string // empty: none
 	External            string // the address for outside clients; empty: none
 	Slow                bool   // the autopilot lets other nodes lead
+	Probation           health.Probation
 	Role                string // in the catalog
 	Drained, Removing   bool
 	Successor           uint64 // takes the replicas of a node that leaves; 0: any node
@@ -113,6 +116,9 @@ func (n *Member) proto() *adminv1.Member {
 	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
 		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
 		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat), ExternalAddress: n.External}
+	if p := n.Probation; p.Active() {
+		m.Probation = &adminv1.Probation{Cause: string(p.Cause), Strikes: uint32(p.Strikes), Term: durationpb.New(p.Term())}
+	}
 	if !n.Heard.IsZero() {
 		m.HeardTime = timestamppb.New(n.Heard)
 	}

@@ -21,7 +21,7 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		DelaysMoves: n.DelaysMoves, Reaches: n.Reaches, Hears: n.Hears, Starting: n.Starting, Stopping: n.Stopping,
 		DiskHangs: n.DiskHangs, DiskFloor: n.DiskFloor, DiskSpare: n.DiskSpare, Freeing: n.Freeing, NoInodes: n.NoInodes,
 		Certificates: n.Certificates, Restarts: n.Restarts, MoreDamaged: n.MoreDamaged, Budgets: n.Budgets,
-		Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,
+		Beat: n.Beat, Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,
 		Hosts: n.Hosts, Stored: n.Stored, // findings compare these, and never show them
 
 		Load:        diagnose.ConnectionLoad{Open: n.Load.Open, Limit: n.Load.Limit},

@@ -34,7 +34,7 @@ var nativeDoor = &adapter[*native]{
 		lacks: map[operation]string{restore: onlyAdmin, updateStream: onlyAdmin, purge: onlyAdmin, erase: onlyAdmin, seekConsumer: onlyAdmin,
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
-			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES",
+			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES HEALTH",
 			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED RAFT",
 			"it describes, and returns no record":        "LAG PAUSED POLL",
 		},

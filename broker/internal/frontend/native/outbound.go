@@ -92,7 +92,7 @@ func (s *session) shut() {
 		return
 	}
 	if s.secured != nil {
-		s.secured.endWriting()
+		s.secured.EndWriting()
 		if s.state == stateClosed || s.unsent() > 0 {
 			return
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/looptls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
@@ -48,7 +49,7 @@ type session struct {
 	server        *Server
 	loop          *Loop
 	conn          gnet.Conn
-	secured       *secured // the same as conn; nil without TLS
+	secured       *looptls.Conn // the same as conn; nil without TLS
 	log           *zap.Logger
 	state         state
 	since         time.Time // when the client connected
@@ -230,7 +231,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout)
+		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -255,6 +256,8 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		s.goaway()
 	case srv.Stalled.Load():
 		s.sendAway(stallDrain, stallReason)
+	case len(srv.peers.Monitor.Unfit()) > 0:
+		s.tellHealth()
 	}
 	return nil
 }

@@ -1,123 +1,11 @@
 package native
 
 import (
-	"crypto/tls"
-	"errors"
-	"slices"
-
 	"github.com/panjf2000/gnet/v2"
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/looptls"
 )
-
-// secured is a connection with TLS on an event loop. It takes the place of gnet's connection in a session: Peek, Discard and Write are about
-// what the client sends and gets, and the embedded connection carries the records. Only the loop touches it.
-type secured struct {
-	gnet.Conn
-	tls   *tls.Conn
-	below *port.TLSRecords
-	loop  *Loop
-	plain []byte // what the client has sent and the session has not taken, from position taken on; nil if there is none
-	taken int
-	ended bool // endWriting was called
-}
-
-// receive decrypts what has arrived. An error, which may be io.EOF, ends the connection. What came before it can still be served.
-func (c *secured) receive() error {
-	c.below.In, _ = c.Next(-1)
-	var err error
-	for err == nil {
-		if c.plain == nil {
-			c.plain = c.loop.buffer()
-		}
-		if cap(c.plain)-len(c.plain) < 1<<10 {
-			if c.taken > len(c.plain)/2 {
-				c.plain = c.plain[:copy(c.plain, c.plain[c.taken:])]
-				c.taken = 0
-			}
-			c.plain = slices.Grow(c.plain, peer.RecordBytes)
-		}
-		var n int
-		n, err = c.tls.Read(c.plain[len(c.plain):cap(c.plain)])
-		c.plain = c.plain[:len(c.plain)+n]
-	}
-	c.below.In = nil
-	c.drained()
-	if errors.Is(err, port.ErrNotYet) {
-		err = nil
-	}
-	return errors.Join(err, c.send()) // reading may have made an answer of TLS itself
-}
-
-// drained gives the buffer back if the session has taken everything.
-func (c *secured) drained() {
-	if c.taken == len(c.plain) && c.plain != nil {
-		c.loop.release(c.plain)
-		c.plain, c.taken = nil, 0
-	}
-}
-
-// InboundBuffered returns how many bytes the session can take.
-func (c *secured) InboundBuffered() int { return len(c.plain) - c.taken }
-
-// Peek returns the next n bytes, or all if n is not above 0. They are valid until Discard.
-func (c *secured) Peek(n int) ([]byte, error) {
-	if n <= 0 {
-		n = c.InboundBuffered()
-	}
-	return c.plain[c.taken : c.taken+n], nil
-}
-
-// Discard takes n bytes, or all if n is not above 0.
-func (c *secured) Discard(n int) (int, error) {
-	if has := c.InboundBuffered(); n <= 0 || n > has {
-		n = has
-	}
-	c.taken += n
-	c.drained()
-	return n, nil
-}
-
-// Write encrypts b and sends it with one write. b is free again when Write returns. The result is the size of the records, not that of b, as
-// OutboundBuffered counts them too.
-func (c *secured) Write(b []byte) (int, error) {
-	if c.below.Out == nil {
-		c.below.Out = c.loop.buffer()
-	}
-	const overhead = 64 // of a record, more than any cipher needs
-	c.below.Out = slices.Grow(c.below.Out, len(b)+(len(b)/peer.RecordBytes+1)*overhead)
-	if _, err := c.tls.Write(b); err != nil {
-		return 0, err
-	}
-	size := len(c.below.Out)
-	return size, c.send()
-}
-
-// send writes the records that TLS has made. gnet keeps what the client does not take.
-func (c *secured) send() error {
-	out := c.below.Out
-	if out == nil {
-		return nil
-	}
-	c.below.Out = nil
-	var err error
-	if len(out) > 0 {
-		_, err = c.Conn.Write(out)
-	}
-	c.loop.release(out)
-	return err
-}
-
-// endWriting tells the client that nothing follows.
-func (c *secured) endWriting() {
-	if !c.ended {
-		c.ended = true
-		_ = c.tls.CloseWrite() // cannot fail: it only appends to the records
-		_ = c.send()
-	}
-}
 
 // received serves what has arrived on the socket.
 func (s *session) received() {
@@ -125,7 +13,7 @@ func (s *session) received() {
 		s.traffic()
 		return
 	}
-	err := s.secured.receive()
+	err := s.secured.Receive()
 	if s.state == stateClosed { // the answer of TLS could not be written
 		return
 	}
@@ -148,7 +36,7 @@ func (s *session) socket() gnet.Conn {
 
 // secure has the session use TLS. It runs in OnOpen.
 func (s *session) secure(e *enrollment) {
-	c := &secured{Conn: s.conn, tls: e.TLS, below: e.Below, loop: s.loop, plain: append(s.loop.buffer(), e.First...)}
+	c := looptls.New(s.conn, &e.Entrant, s.loop.buffer, s.loop.release)
 	s.conn, s.secured, s.identity = c, c, e.Identity
 	s.loop.yield(func() { // more may have arrived with the handshake, and gnet does not know of it
 		if s.state != stateClosed {

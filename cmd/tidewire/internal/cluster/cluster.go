@@ -73,6 +73,7 @@ type memberJSON struct {
 	Lag         uint64     `json:"lag" doc:"records that the node's replicas still lack"`
 	Drained     bool       `json:"drained,omitempty" doc:"the node leads nothing and gets no new replicas"`
 	Slow        bool       `json:"slow,omitempty" doc:"the autopilot has found its disk slow, and lets other nodes lead"`
+	Probation   string     `json:"probation,omitempty" doc:"why it is on probation: silent, disk-hangs, pauses, disk-stalls or network-stalls"`
 	Removing    bool       `json:"removing,omitempty" doc:"the node is leaving the cluster"`
 	Successor   uint64     `json:"successor,omitempty" doc:"the node that takes the replicas of a node that is leaving; missing if any node may take them"`
 	Version     string     `json:"version,omitempty" doc:"version of the node's software"`
@@ -160,7 +161,7 @@ func toClusterJSON(c *adminv1.Cluster, moving *adminv1.ListMovesResponse) cluste
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
 			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow,
-			NewestFormat: n.NewestFormat, External: n.ExternalAddress}
+			NewestFormat: n.NewestFormat, External: n.ExternalAddress, Probation: n.Probation.GetCause()}
 		if n.HeardTime != nil {
 			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}
@@ -213,6 +214,8 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 			state += ", leaving"
 		case n.Drained:
 			state += ", drained"
+		case n.Probation != "" && n.Reachable:
+			state += ", on probation"
 		case n.Slow:
 			state += ", slow"
 		}

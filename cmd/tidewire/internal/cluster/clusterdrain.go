@@ -127,7 +127,9 @@ func clusterUndrainCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use: "undrain NODE", Short: "Use a drained node again",
 		Long: `End the drain of a node. The node takes back the leaderships that it should have, and gets
-new replicas again.`,
+new replicas again.
+
+This also ends the probation of a node that was sick. A node that is still sick gets a new one.`,
 		Example: "  tidewire cluster undrain 2\n  tidewire cluster undrain 2 && tidewire cluster status --wait 5m", Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := node(cn, c, args[0])

@@ -86,6 +86,8 @@ func unequalShares(c *adminv1.Cluster) string {
 		case n.Drained || n.Slow || n.Removing:
 		case !n.Reachable:
 			return fmt.Sprintf("node %d does not answer, so it gets no replicas and leads nothing", n.Id)
+		case n.Probation != nil:
+			return fmt.Sprintf("node %d is on probation, so it leads nothing yet", n.Id)
 		default:
 			leads = append(leads, n.Leads)
 		}

@@ -15,6 +15,7 @@ function state(n) {
   if (!n.reachable) return <Badge level="problem">down{n.heardTime && <span class="minor"> for {age(n.heardTime)}</span>}</Badge>
   if (n.removing) return <Badge level="warning">leaving</Badge>
   if (n.drained) return <Badge level="warning">drained</Badge>
+  if (n.probation) return <Badge level="warning">on probation</Badge>
   return n.slow ? <Badge level="warning">slow disk</Badge> : <Badge level="good">up</Badge>
 }
 

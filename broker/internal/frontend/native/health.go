@@ -1,0 +1,24 @@
+package native
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// TellHealth tells the clients which nodes are sick. It does not block.
+func (srv *Server) TellHealth() { srv.eachSession((*session).tellHealth) }
+
+func (s *session) tellHealth() {
+	if s.state != stateReady || s.features&wire.FeatureHealth == 0 {
+		return
+	}
+	var h wire.Health
+	unfit := s.server.peers.Monitor.Unfit()
+	for _, id := range slices.Sorted(maps.Keys(unfit)) {
+		h.Sick = append(h.Sick, wire.SickNode{ID: id, Hangs: unfit[id] == health.Hanging})
+	}
+	s.out = h.AppendTo(s.output(), 0)
+}

@@ -1,0 +1,257 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Monitor measures this node, exchanges beats with the others, and acts on the verdicts of package health. It never
+// waits for a disk or for another node.
+type Monitor struct {
+	peers *Peers
+	// OnChange is called after Unfit has changed. It must not block.
+	OnChange func()
+
+	news      chan struct{} // another node has something to report
+	unfit     atomic.Pointer[map[uint64]health.Fitness]
+	proposing atomic.Bool
+
+	histories map[uint64]*nodeHistory // only run uses it
+
+	mu       sync.Mutex // guards the fields below; its holder takes no other lock
+	observer health.Observer
+	own      health.Beat
+	beats    map[raft.ServerID]health.Beat // the last one of each server, since its link came up
+}
+
+type nodeHistory struct {
+	health.History
+	incarnation uint64
+	deposed     time.Time // when the detector was last told that it hangs
+}
+
+func newMonitor(ps *Peers) *Monitor {
+	m := &Monitor{peers: ps, news: make(chan struct{}, 1), histories: make(map[uint64]*nodeHistory), beats: make(map[raft.ServerID]health.Beat)}
+	m.unfit.Store(new(map[uint64]health.Fitness))
+	return m
+}
+
+// Start starts the monitor. It runs until Peers.Stop, so that a node that is stopping is not taken for silent.
+func (m *Monitor) Start() {
+	d := m.peers.detector
+	d.checks.Go(func() { m.run(d.ctx) })
+}
+
+// Unfit returns the nodes that are sick or on probation. The caller must not change the map.
+func (m *Monitor) Unfit() map[uint64]health.Fitness { return *m.unfit.Load() }
+
+// Hangs reports whether a server hangs at present.
+func (m *Monitor) Hangs(server raft.ServerID) bool {
+	return m.Unfit()[env.NumberIn(server)] == health.Hanging
+}
+
+// Fitness returns how well a node would lead.
+func (m *Monitor) Fitness(state *cluster.State, node uint64) health.Fitness {
+	f := m.Unfit()[node]
+	if n := state.Nodes[node]; n != nil && n.Probation.Active() && !m.peers.Config().ProbationOff { // state may be newer
+		f = max(f, health.OnProbation)
+	}
+	if !state.MayLead(node) {
+		f = max(f, health.Excluded)
+	}
+	return f
+}
+
+// Report returns what this node has measured.
+func (m *Monitor) Report() health.Report {
+	r := health.Report{Sync: m.peers.disk.SyncTimes.Median(time.Now()), RoundTrips: make(map[uint64]health.RoundTrip)}
+	if m.peers.Clustered {
+		m.peers.Mux.RoundTrips(func(server raft.ServerID, least, mean time.Duration) {
+			r.RoundTrips[env.NumberIn(server)] = health.RoundTrip{Least: least, Mean: mean}
+		})
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r.Beat = m.own
+	r.Lateness, r.Pauses = m.observer.Lateness()
+	return r
+}
+
+// hear takes the beat of another node: JSON, or no bytes if it is zero. It does not block.
+func (m *Monitor) hear(from raft.ServerID, encoded []byte) {
+	var b health.Beat
+	if len(encoded) > 0 && json.Unmarshal(encoded, &b) != nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.beats[from] = b; len(b.Links) > 0 || b.DiskHangs > 0 {
+		env.Signal(m.news)
+	}
+}
+
+// forget drops the beat of a server whose link has ended.
+func (m *Monitor) forget(server raft.ServerID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.beats, server)
+}
+
+func (m *Monitor) run(ctx context.Context) {
+	sleep, slept := health.MinBeat, time.Now()
+	timer := time.NewTimer(sleep)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+			now, step := time.Now(), sleep
+			sleep = m.beat(health.Sample{Slept: step, Late: max(now.Sub(slept)-step, 0)})
+			slept = now
+			timer.Reset(sleep - time.Since(now))
+			m.judge(step)
+		case <-m.news:
+			m.judge(0)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// aloneFactor makes the samples of a node without others rarer. Only findings need them.
+const aloneFactor = 5
+
+// beat completes a sample, tells the other nodes the result, and returns when the next one is due.
+func (m *Monitor) beat(s health.Sample) (next time.Duration) {
+	ps, links := m.peers, m.peers.Links()
+	s.Stall, s.Stalled = ps.disk.Data.Stalls.Read()
+	s.Sync, s.Links = ps.disk.SyncTimes.Median(time.Now()), make(map[uint64]health.LinkSample, len(links))
+	s.Excused = !ps.Started.Load() || ps.Draining.Load()
+	for _, l := range links {
+		silence, roundTrip := ps.Mux.Silence(l.To)
+		_, beats := m.beatOf(l.To)
+		s.Links[env.NumberIn(l.To)] = health.LinkSample{Up: l.Up, Beats: beats, Silence: silence, RoundTrip: roundTrip}
+	}
+	m.mu.Lock()
+	own, hurry := m.observer.Observe(s)
+	m.own = own
+	m.mu.Unlock()
+
+	var encoded []byte
+	if !own.IsZero() {
+		encoded, _ = json.Marshal(own) // its numbers are finite
+	}
+	for _, l := range links {
+		ps.Mux.SendBeat(l.To, encoded)
+	}
+	switch next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat); {
+	case len(links) == 0:
+		return aloneFactor * next
+	case hurry:
+		return health.HurriedBeat
+	}
+	return next
+}
+
+func (m *Monitor) beatOf(server raft.ServerID) (b health.Beat, known bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	b, known = m.beats[server]
+	return b, known
+}
+
+// reports returns the beats of this node, and of those that it hears.
+func (m *Monitor) reports() map[uint64]health.Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	reports := map[uint64]health.Report{m.peers.Identity.Node: {Beat: m.own}}
+	for server, b := range m.beats {
+		if node := env.NumberIn(server); !m.own.Links[node].Silent {
+			reports[node] = health.Report{Beat: b}
+		}
+	}
+	return reports
+}
+
+// judge judges all nodes, step after the last time.
+func (m *Monitor) judge(step time.Duration) {
+	ps := m.peers
+	nodes, reports, off := ps.Catalog.State().Nodes, m.reports(), ps.Config().ProbationOff
+	maps.DeleteFunc(m.histories, func(id uint64, h *nodeHistory) bool {
+		return off || nodes[id] == nil || nodes[id].Incarnation != h.incarnation
+	})
+	unfit := make(map[uint64]health.Fitness)
+	for id, n := range nodes {
+		if off {
+			m.store(n, health.Probation{})
+			continue
+		}
+		h := m.histories[id]
+		if h == nil {
+			h = &nodeHistory{incarnation: n.Incarnation}
+			m.histories[id] = h
+		}
+		v := health.Judge(id, len(nodes), reports)
+		h.Note(step, v, n.Probation)
+		if f := h.Fitness(); f != health.Fit {
+			unfit[id] = f
+		}
+		if v.Sick() != "" && m.Unfit()[id] == health.Fit {
+			ps.Log.Warn("a node is sick: other nodes lead in its place", zap.Uint64("node", id), zap.String("cause", string(v.Sick())))
+		}
+		m.store(n, h.Review())
+	}
+	if !maps.Equal(unfit, m.Unfit()) {
+		m.unfit.Store(&unfit)
+		m.OnChange()
+	}
+	for id, f := range unfit {
+		m.depose(nodes[id], f)
+	}
+}
+
+// deposeEvery is how often a node looks again for groups whose leader hangs. An election may have been under way.
+const deposeEvery = time.Second
+
+// depose has the groups of a node elect other leaders if it hangs, because it cannot hand them over.
+func (m *Monitor) depose(n *cluster.Node, f health.Fitness) {
+	switch h := m.histories[n.ID]; {
+	case f != health.Hanging || n.ID == m.peers.Identity.Node:
+		h.deposed = time.Time{}
+	case time.Since(h.deposed) >= deposeEvery && m.peers.IsUp(n.Server()): // the detector knows of lost links
+		h.deposed = time.Now()
+		m.peers.detector.failed(n.Server())
+	}
+}
+
+// store changes the probation of a node in the background, if this node leads the catalog.
+func (m *Monitor) store(n *cluster.Node, p health.Probation) {
+	ps := m.peers
+	if p == n.Probation || !ps.Catalog.Group().IsLeader() || !ps.Catalog.State().Uses(cluster.FormatUpgrade) || m.proposing.Swap(true) {
+		return
+	}
+	ps.Requests.Go(func() {
+		defer m.proposing.Store(false)
+		ctx, cancel := context.WithTimeout(ps.Ctx, StatusTime)
+		defer cancel()
+		switch err := ps.Catalog.SetProbation(ctx, n, p); {
+		case err != nil:
+			ps.Log.Debug("a probation was not stored; the node will try again", zap.Uint64("node", n.ID), zap.Error(err))
+		case p.Active():
+			ps.Log.Info("a node is on probation", zap.Uint64("node", n.ID), zap.String("cause", string(p.Cause)), zap.Duration("term", p.Term()))
+		case n.Probation.Active():
+			ps.Log.Info("the probation of a node has ended", zap.Uint64("node", n.ID))
+		}
+	})
+}

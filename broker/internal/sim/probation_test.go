@@ -1,0 +1,170 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/internal/health"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func newClusterWithoutProbation(t *testing.T) *world {
+	w := newWorld(t)
+	w.configure = func(_ *machine, cfg *env.Config) { cfg.ProbationOff = true }
+	w.boot(3)
+	return w
+}
+
+func (m *machine) next() *machine { return m.w.machines[m.id%len(m.w.machines)] }
+
+func (m *machine) probation() health.Probation {
+	return m.next().node().Catalog.State().Nodes[uint64(m.id)].Probation
+}
+
+// hangAndRestart does what a liveness probe does with a node that hangs.
+func (m *machine) hangAndRestart() {
+	m.pause(true)
+	time.Sleep(4 * time.Second)
+	m.kill()
+	m.start()
+	m.w.await("start", patience, m.w.settled)
+}
+
+// leadsAfter waits until the node leads again, which must happen within 5 s after a time.
+func (m *machine) leadsAfter(least time.Duration) {
+	m.w.t.Helper()
+	began := time.Now()
+	m.w.catch("leadership", least+5*time.Second, 100*time.Millisecond, func() bool { return m.leads() > 0 })
+	if took := time.Since(began); took < least {
+		m.w.t.Errorf("node %d leads again after %v, want %v", m.id, took, least)
+	}
+}
+
+func (w *world) awaitSick(about *machine, words string) {
+	w.t.Helper()
+	w.await("why", 10*time.Second, func() error {
+		found := must(w.why(about.next()))
+		for _, f := range found {
+			if f.Kind == "node-sick" && f.About == fmt.Sprint("node ", about.id) && strings.Contains(f.What, words) {
+				return nil
+			}
+		}
+		return fmt.Errorf("it finds %+v", found)
+	})
+}
+
+// terms returns the sum of the terms of all replicas, which each election raises.
+func (w *world) terms() (sum uint64) {
+	for _, m := range w.machines {
+		for _, g := range m.node().Replicas.Groups() {
+			sum += uint64(g.Term())
+		}
+	}
+	return sum
+}
+
+func TestProbationGrowsWithRelapses(t *testing.T) {
+	w, _ := busyCluster(t)
+	m := pick(w.machines...)
+	time.Sleep(2 * time.Second)
+	m.hangAndRestart()
+	m.leadsAfter(0)
+	m.hangAndRestart()
+	w.awaitSick(m, "on probation: it has stopped answering")
+	m.leadsAfter(57 * time.Second)
+
+	m.hangAndRestart()
+	for _, each := range w.machines {
+		each.cutPower()
+	}
+	w.heal()
+	w.await("start", patience, w.settled)
+	if time.Sleep(15 * time.Second); m.leads() > 0 || m.probation() != (health.Probation{Cause: health.Silent, Strikes: 3}) {
+		t.Errorf("after a restart of all nodes, it leads %d groups, and has %+v", m.leads(), m.probation())
+	}
+	must(m.node().Catalog.DrainNode(w.ctx, uint64(m.id), false))
+	m.leadsAfter(0)
+}
+
+func TestRestartsEarnNoProbation(t *testing.T) {
+	w, _ := busyCluster(t)
+	m := pick(w.machines...)
+	for _, end := range []func(){m.stop, m.kill, m.stop} {
+		time.Sleep(2 * time.Second)
+		end()
+		time.Sleep(10 * time.Millisecond)
+		m.isolate() // its address goes away, as that of a pod does
+		time.Sleep(5 * time.Second)
+		w.heal()
+		w.await("start", patience, w.settled)
+		if m.leadsAfter(0); m.probation() != (health.Probation{}) {
+			t.Fatalf("the node has %+v", m.probation())
+		}
+	}
+}
+
+func TestSickNodeLeadsIfNoOtherCan(t *testing.T) {
+	w, c := busyCluster(t)
+	w.create(&adminv1.Stream{Name: "single", Replicas: 1})
+	m := w.leader("single")
+	m.stutter(time.Second, m.pause)
+	w.until("the probation", func() bool { return m.probation().Strikes > 1 && m.leads() == 0 })
+	w.publishMore(c, "single", 3, ledger{})
+
+	for _, other := range []*machine{m.next(), m.next().next()} {
+		must(other.node().Catalog.DrainNode(w.ctx, uint64(other.id), true))
+	}
+	w.until("the drain", func() bool { return m.leads() == 7 })
+	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
+}
+
+func TestNothingMovesIfAllAreSlow(t *testing.T) {
+	for name, harm := range map[string]func(*machine){
+		"slow disks":     func(m *machine) { m.disk.SyncTime = 400 * time.Millisecond },
+		"stalling disks": func(m *machine) { m.stutter(3*time.Second, m.hangDisk) },
+		"pauses":         func(m *machine) { m.stutter(2*time.Second, m.pause) },
+		"jitter":         func(m *machine) { m.setRoutes(Link{50 * time.Millisecond, 80 * time.Millisecond, LAN.BytesPerSecond}) },
+		"narrow links":   func(m *machine) { m.setRoutes(Link{25 * time.Millisecond, LAN.Jitter, 16 << 10}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			l, _ := newCluster(t, 3).startLoad(pick[uint32](1, 3))
+			before := l.terms()
+			for _, m := range l.machines {
+				harm(m)
+			}
+			time.Sleep(20 * time.Second)
+			l.heal()
+			if time.Sleep(5 * time.Second); l.terms() != before {
+				t.Errorf("the terms have risen from %d to %d", before, l.terms())
+			}
+		})
+	}
+}
+
+func TestProbationOff(t *testing.T) {
+	l, m := newClusterWithoutProbation(t).startLoad(3)
+	before := l.terms()
+	m.stutter(2*time.Second, m.pause)
+	time.Sleep(12 * time.Second)
+	if l.awaitSick(m, "its process stands still"); l.terms() != before || m.probation().Active() {
+		t.Errorf("the terms have risen from %d to %d, and the node has %+v", before, l.terms(), m.probation())
+	}
+}
+
+// The catalog must stay readable for older builds.
+func TestSickNodeBeforeClusterUpgrade(t *testing.T) {
+	l, m := newUpgradedCluster(t, 3).startLoad(3)
+	m.stutter(time.Second, m.pause)
+	time.Sleep(10 * time.Second)
+	if format := m.next().node().Catalog.State().Format; m.leads() > 0 || format > previousFormat {
+		t.Errorf("the node leads %d groups, and the catalog has format %d", m.leads(), format)
+	}
+	l.heal()
+	l.until("its return", func() bool { return m.leads() > 0 })
+}

@@ -1,0 +1,222 @@
+package client
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A node that hangs cannot tell its clients that other nodes lead now. So every node says which nodes are sick (HEALTH),
+// and a client whose only node is unusually late connects to a second one. The client then ends those conversations
+// with the sick node that another node can serve. It keeps the connection, and the other conversations.
+
+const (
+	// lateAfter is how long a node is silent, in addition to two round trips, before the client asks another one.
+	lateAfter = 250 * time.Millisecond
+	// The client looks for new leaders after a tenth of the time since a node began to hang, within these limits.
+	minLeaderLook, maxLeaderLook = 20 * time.Millisecond, time.Second
+	// deposedWithin is how soon a deposed leader that runs has noticed that, or has sent its clients away.
+	deposedWithin = 10 * time.Second
+)
+
+// noteHealth takes a HEALTH from the node of a connection.
+func (c *Client) noteHealth(from *conn, h wire.Health) {
+	c.mu.Lock()
+	before := c.sickLocked()
+	from.sick = h.Sick
+	now := c.sickLocked()
+	c.mu.Unlock()
+	for node, hangs := range now {
+		hung, known := before[node]
+		if cn := c.connected(node); cn != nil && (!known || hangs && !hung) {
+			c.cfg.logger.Info("a node is sick: using the others", "address", cn.address, "hangs", hangs)
+			c.spawn(func() { cn.evacuate(hangs) })
+		}
+	}
+}
+
+// sickLocked returns the nodes that any node calls sick, and whether each hangs.
+func (c *Client) sickLocked() (sick map[uint64]bool) {
+	for _, cn := range c.conns {
+		for _, n := range cn.sick {
+			if sick == nil {
+				sick = make(map[uint64]bool)
+			}
+			sick[n.ID] = sick[n.ID] || n.Hangs
+		}
+	}
+	return sick
+}
+
+func (c *Client) healthOf(node uint64) (sick, hangs bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	hangs, sick = c.sickLocked()[node]
+	return sick, hangs
+}
+
+func (c *Client) hangs(node uint64) bool {
+	_, hangs := c.healthOf(node)
+	return hangs
+}
+
+// currentPlace is stream.placeOf, but asks other nodes first if the leader hangs and can be replaced.
+func (c *Client) currentPlace(st *stream, partition uint32) place {
+	_, at := st.placeOf(partition)
+	if len(at.replicas) > 2 && (at.leader == 0 || c.hangs(at.leader)) && slices.ContainsFunc(at.replicas, c.hangs) {
+		c.refreshPlaces(st, partition)
+		_, at = st.placeOf(partition)
+	}
+	return at
+}
+
+// evacuate moves the subscriptions away from a sick node. If the node hangs, it also moves requests, producers and members.
+func (cn *conn) evacuate(hangs bool) {
+	c := cn.c
+	if hangs && !c.leave(c.ctx, cn) {
+		return
+	}
+	for corr, h := range cn.conversations() {
+		switch h := h.(type) {
+		case *readSession:
+			if h.hasBetterNode() {
+				cn.abandon(corr, h, wire.OpUnsub)
+			}
+		case *streamWatch:
+			if hangs {
+				cn.abandon(corr, h, wire.OpUnsub)
+			}
+		case *call:
+			if hangs && h.reads.Load() {
+				cn.abandon(corr, h, 0)
+			}
+		}
+	}
+	if !hangs {
+		return
+	}
+	cn.following.Lock()
+	defer cn.following.Unlock()
+	for began := time.Now(); c.hangs(cn.welcome.Node) && !cn.retired.Load(); {
+		if c.pause(c.ctx, min(max(time.Since(began)/10, minLeaderLook), maxLeaderLook)) != nil {
+			return
+		}
+		cn.followLeaders()
+	}
+}
+
+// hasBetterNode reports whether the client reaches a healthy node that has a partition of the subscription.
+func (b *readSession) hasBetterNode() bool {
+	c := b.s.c
+	return slices.ContainsFunc(c.rankNodes(c.topology.matchingPlaces(b.s.filter)), func(node uint64) bool {
+		if sick, _ := c.healthOf(node); sick {
+			return false
+		}
+		_, err := c.connToNode(c.ctx, node)
+		return err == nil
+	})
+}
+
+// followLeaders asks other nodes for the leaders of the producers and members here, and moves those that have a new one.
+func (cn *conn) followLeaders() {
+	var all sync.WaitGroup
+	defer all.Wait()
+	follow := func(corr uint32, h handler, st *stream, partition uint32, end wire.Op) {
+		all.Go(func() {
+			if at := cn.c.currentPlace(st, partition); at.leader != 0 && at.leader != cn.welcome.Node {
+				cn.abandon(corr, h, end)
+			}
+		})
+	}
+	for corr, h := range cn.conversations() {
+		switch h := h.(type) {
+		case *session:
+			follow(corr, h, h.p.stream, h.p.partition, wire.OpClose)
+		case *memberSession:
+			follow(corr, h, h.p.stream, h.p.number, wire.OpUnsub)
+		}
+	}
+}
+
+func (cn *conn) conversations() map[uint32]handler {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return maps.Clone(cn.table)
+}
+
+// abandon ends a conversation as if the node had answered NOT_LEADER. It tells the node with a frame, unless end is 0.
+func (cn *conn) abandon(corr uint32, h handler, end wire.Op) {
+	cn.dispatching.Lock()
+	defer cn.dispatching.Unlock()
+	if !cn.has(corr, h) {
+		return
+	}
+	if _, member := h.(*memberSession); member {
+		defer cn.leaveLater(corr)
+	} else if end != 0 {
+		cn.sendClose(end, corr)
+	}
+	e := wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, Message: "the node is sick"}
+	_ = h.frame(cn, wire.Frame{Op: wire.OpError, Corr: corr, Body: e.AppendTo(nil, corr)[wire.HeaderBytes:]}, nil)
+}
+
+func (cn *conn) has(corr uint32, h handler) bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return cn.table[corr] == h
+}
+
+// leaveLater ends the conversation of a member, unless the node does so first. If the member left at once, a leader that
+// does not know yet that it was deposed would give its work to other members. The caller holds cn.dispatching.
+func (cn *conn) leaveLater(corr uint32) {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	cn.table[corr] = leftMember{ignored{corr}}
+	time.AfterFunc(deposedWithin, func() {
+		if cn.has(corr, leftMember{ignored{corr}}) {
+			cn.sendClose(wire.OpUnsub, corr)
+		}
+	})
+}
+
+// leftMember is an ignored conversation that an OK does not end, because that answers its CONSUME.
+type leftMember struct{ ignored }
+
+func (l leftMember) frame(cn *conn, f wire.Frame, own *buffer) error {
+	if f.Op == wire.OpOK {
+		return nil
+	}
+	return l.ignored.frame(cn, f, own)
+}
+
+// watchSilence runs until the connection ends. If this is the client's only one and an answer is late, it connects to
+// another node. A reader always does, because it cannot tell whether records are late.
+func (cn *conn) watchSilence() {
+	c, seen, failures := cn.c, uint64(0), 0
+	for {
+		c.mu.Lock()
+		alone := len(c.conns) == 1
+		c.mu.Unlock()
+		wait := (lateAfter + 2*cn.roundTrip()) << min(failures, 8)
+		if !alone || !c.topology.hasSeveralNodes() {
+			wait = readerSilence
+		} else if late := cn.awaitsAnswer() && cn.received.Load() == seen; late || cn.hasReaders() {
+			others := c.nodesAfter(cn.welcome.Node)
+			node := others[failures%len(others)]
+			if _, err := c.search(c.ctx, node, c.addressOf(node)); err != nil {
+				failures++
+			} else {
+				failures = 0
+			}
+		}
+		seen = cn.received.Load()
+		select {
+		case <-time.After(wait):
+		case <-cn.dead:
+			return
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package health
+
+import (
+	"slices"
+	"time"
+)
+
+// Cause is why a node is sick. The catalog and the admin API have these names.
+type Cause string
+
+// The causes. With the first two, a node hangs at present. With the others, it loses much time.
+const (
+	Silent     Cause = "silent" // its process is frozen, or it has lost its power or its network
+	DiskHung   Cause = "disk-hangs"
+	Pausing    Cause = "pauses"
+	DiskStalls Cause = "disk-stalls"
+	Dropouts   Cause = "network-stalls"
+)
+
+// Verdict is what Judge says about a node. A node is sick only if a majority of the cluster is far better off.
+type Verdict struct {
+	Works bool    // it reports, and its disk does not hang
+	Hangs Cause   // Silent, DiskHung or empty
+	Loses Cause   // Pausing, DiskStalls, Dropouts or empty
+	Share float64 // of the time that it loses
+
+	// These make a node slow, but not sick. They can hold for all nodes at once.
+	SlowDisk, SlowerDisk  bool // by itself; compared to OthersSync
+	Starved, KeepsPausing bool
+	StarvedAlone          bool
+	Lossy, Far            bool
+
+	OthersSync time.Duration // the median of the other nodes, or the shorter of two; 0: not known
+	Trip       RoundTrip     // its fastest
+	OthersTrip time.Duration // the fastest mean between the other nodes; 0: not known
+}
+
+// Sick returns why the node is sick, or "" if it is not.
+func (v Verdict) Sick() Cause {
+	if v.Loses != "" {
+		return v.Loses
+	}
+	return v.Hangs
+}
+
+const (
+	// sickShare is how much of its time a sick node loses. One that loses half reaches it in about five seconds.
+	sickShare = 0.2
+	// FarWorse is the factor between a node and those that are far better off.
+	FarWorse = 4
+
+	slowerSync = 10 * time.Millisecond // no faster disk is slower than the others
+	// SlowSync is the sync time of a slow disk.
+	SlowSync = 100 * time.Millisecond
+	// starvedLateness is the lateness of a node that lacks CPU time. Busy nodes have a few milliseconds.
+	starvedLateness = 25 * time.Millisecond
+	manyPauses      = 3
+	// muchJitter is by how much the mean round trip of a lossy or congested network exceeds the shortest.
+	muchJitter = 20 * time.Millisecond
+	farTrip    = 100 * time.Millisecond
+)
+
+// Judge returns the verdict on one node of a cluster with that many nodes. reports lacks the nodes that do not answer.
+func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
+	own, answers := reports[node]
+	v.Works = answers && own.DiskHangs == 0
+	majority := func(agrees func(other Report) bool) bool {
+		count := 0
+		for id, other := range reports {
+			if id != node && agrees(other) {
+				count++
+			}
+		}
+		return count > nodes/2
+	}
+
+	switch {
+	case majority(func(r Report) bool { return r.Links[node].Silent }):
+		v.Hangs = Silent
+	case own.DiskHangs > 0 && majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*r.Longest }):
+		v.Hangs = DiskHung
+	}
+
+	switch silent, othersSilent := silences(node, reports); {
+	case majority(func(r Report) bool { return losesMore(own.Paused, r.Paused) }):
+		v.Loses, v.Share = Pausing, own.Paused
+	case majority(func(r Report) bool { return losesMore(own.Stalled, r.Stalled) && own.Longest >= 2*r.Longest }):
+		v.Loses, v.Share = DiskStalls, own.Stalled
+	case answers && losesMore(silent, own.Paused) && majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
+		v.Loses, v.Share = Dropouts, silent
+	}
+	v.judgeDisk(node, reports)
+	v.judgeDelays(node, reports)
+	return v
+}
+
+func losesMore(share, other float64) bool { return share >= max(sickShare, FarWorse*other) }
+
+// silences returns the largest shares of silences: those of a node, and those between the other nodes.
+func silences(node uint64, reports map[uint64]Report) (own, others float64) {
+	for from, r := range reports {
+		for to, l := range r.Links {
+			if to == node {
+				own = max(own, l.Lost)
+			} else if from != node {
+				others = max(others, l.Lost)
+			}
+		}
+	}
+	return own, others
+}
+
+func (v *Verdict) judgeDisk(node uint64, reports map[uint64]Report) {
+	var others []time.Duration
+	for id, r := range reports {
+		if id != node && r.Sync > 0 {
+			others = append(others, r.Sync)
+		}
+	}
+	if slices.Sort(others); len(others) > 0 {
+		v.OthersSync = others[(len(others)-1)/2]
+	}
+	sync := reports[node].Sync
+	v.SlowDisk, v.SlowerDisk = sync >= SlowSync, v.OthersSync > 0 && sync >= max(slowerSync, FarWorse*v.OthersSync)
+}
+
+func (v *Verdict) judgeDelays(node uint64, reports map[uint64]Report) {
+	own, othersLateness := reports[node], time.Duration(0)
+	for from, r := range reports {
+		if from != node {
+			othersLateness = max(othersLateness, r.Lateness)
+		}
+		for to, trip := range r.RoundTrips {
+			if from == node && (v.Trip.Mean == 0 || trip.Mean < v.Trip.Mean) {
+				v.Trip = trip
+			} else if from != node && to != node && (v.OthersTrip == 0 || trip.Mean < v.OthersTrip) {
+				v.OthersTrip = trip.Mean
+			}
+		}
+	}
+	v.Starved = own.Lateness >= starvedLateness
+	v.KeepsPausing = v.Starved && own.Pauses.Count >= manyPauses
+	v.StarvedAlone = v.Starved && own.Lateness >= FarWorse*othersLateness
+	v.Lossy = v.Trip.Mean >= 2*v.Trip.Least+muchJitter+4*max(own.Lateness, othersLateness) // busy CPUs delay pings too
+	v.Far = v.OthersTrip > 0 && v.Trip.Least >= max(farTrip, FarWorse*v.OthersTrip)
+}

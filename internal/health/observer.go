@@ -1,0 +1,169 @@
+package health
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// A node sends a beat after MinBeat to MaxBeat. With a fixed time, it could miss pauses of the same period.
+	MinBeat, MaxBeat = 150 * time.Millisecond, 250 * time.Millisecond
+	// HurriedBeat replaces them while a silence or a stall may soon be unusual.
+	HurriedBeat = 50 * time.Millisecond
+
+	// Shorter pauses, stalls and silences are normal on a busy machine, and do not count as lost time.
+	minPause   = 20 * time.Millisecond
+	MinStall   = 100 * time.Millisecond
+	minSilence = MaxBeat + 100*time.Millisecond
+	// MaxLoss is how much of one pause, stall or silence counts. So a single one, however long, gives no large share.
+	MaxLoss = time.Second
+
+	// shareWindow and usualWindow are the time constants of the shares, and of what is usual for a link.
+	shareWindow, usualWindow = 10 * time.Second, 30 * time.Second
+
+	// A silence is unusual after silentAfter, and a stall after hungAfter, or later on a slow link or disk.
+	silentAfter, hungAfter = 600 * time.Millisecond, time.Second
+	// unusual is how many times the usual delay of a link or a disk is far outside it.
+	unusual = 10
+)
+
+// Sample is what a node measures before each beat.
+type Sample struct {
+	Slept, Late time.Duration // since the last sample: the time of the timer, and by how much it was late
+	Excused     bool          // the node starts or stops, which is much work for its process and its disk
+
+	Stall   time.Duration // for how long writes have been waiting, without any sync being completed
+	Stalled time.Duration // the sum of StallLoss for all stalls so far, including this one
+	Sync    time.Duration // Report.Sync
+
+	Links map[uint64]LinkSample // by the other node
+}
+
+// StallLoss returns how much of a stall counts as lost time.
+func StallLoss(stall time.Duration) time.Duration { return loss(stall, MinStall) }
+
+func loss(gap, least time.Duration) time.Duration {
+	if gap < least {
+		return 0
+	}
+	return min(gap, MaxLoss)
+}
+
+// DiskHangs reports whether a write has waited far longer than is usual for its disk.
+func DiskHangs(wait, usualSync time.Duration) bool { return wait >= max(hungAfter, unusual*usualSync) }
+
+// LinkSample is the state of the link to another node.
+type LinkSample struct {
+	Up        bool
+	Beats     bool          // the node has sent a beat since the link came up; older builds send none
+	Silence   time.Duration // since its last bytes
+	RoundTrip time.Duration // the mean
+}
+
+// Observer turns the samples of one node into beats. The zero value is ready for use.
+type Observer struct {
+	paused, stalled float64
+	stall, longest  time.Duration
+	stalledBefore   time.Duration // Sample.Stalled
+	links           map[uint64]linkState
+
+	age  time.Duration // the time of all samples
+	late []lateSample  // of the last minute
+}
+
+type linkState struct {
+	Link
+	silence time.Duration // without the observer's own pauses
+	usual   float64       // the mean of the time by which a beat is overdue, in nanoseconds
+}
+
+type lateSample struct{ at, slept, late time.Duration }
+
+// Observe returns the next beat. If hurry is true, the next sample is due after HurriedBeat.
+//
+// While the observer is paused, everything looks silent to it. So stalls and silences grow only by the time of the timer.
+func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
+	o.noteLateness(s)
+	pause := time.Duration(0)
+	if s.Late >= minPause {
+		pause = s.Late + min(s.Late, s.Slept/2) // it began before the timer was due
+	}
+	step := s.Slept + min(s.Late, MaxLoss)
+	o.paused = addLoss(o.paused, min(pause, MaxLoss), step)
+
+	lost := max(s.Stalled-o.stalledBefore-pause, 0)
+	o.stalled, o.stalledBefore = addLoss(o.stalled, lost, step), s.Stalled
+	o.stall = min(s.Stall, o.stall+s.Slept)
+	o.longest = max(time.Duration(float64(o.longest)*(1-weight(step, shareWindow))), lost, min(o.stall, 2*MaxLoss))
+
+	if s.Excused {
+		o.paused, o.stalled, o.stall = 0, 0, 0
+	}
+	b = Beat{Paused: rounded(o.paused), Stalled: rounded(o.stalled), Longest: max(o.longest, s.Sync).Truncate(MinStall)}
+	if DiskHangs(o.stall, s.Sync) {
+		b.DiskHangs = o.stall
+	}
+	hurry = b.DiskHangs == 0 && DiskHangs(o.stall+MaxBeat, s.Sync)
+
+	links := make(map[uint64]linkState, len(s.Links))
+	for node, sample := range s.Links {
+		l := o.links[node].after(sample, s.Slept, pause)
+		links[node], hurry = l, hurry || l.silence >= minSilence && !l.Silent
+		if told := (Link{l.Silent, rounded(l.Lost)}); told != (Link{}) {
+			if b.Links == nil {
+				b.Links = make(map[uint64]Link)
+			}
+			b.Links[node] = told
+		}
+	}
+	o.links = links
+	return b, hurry
+}
+
+// after returns the state after a sample.
+func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
+	if !s.Up || !s.Beats { // a node that stops or crashes closes its links before it is silent
+		return linkState{Link: Link{Silent: l.Silent && !s.Up}}
+	}
+	before := l.silence
+	l.silence = min(s.Silence, before+slept)
+	l.Lost = addLoss(l.Lost, max(loss(l.silence, minSilence)-loss(before, minSilence)-pause, 0), slept)
+
+	limit := silentAfter + 2*s.RoundTrip + time.Duration(unusual*l.usual)
+	l.Silent = l.silence >= limit || l.Silent && l.silence > before
+	overdue := min(max(l.silence-MaxBeat, 0), limit)
+	l.usual += (float64(overdue) - l.usual) * weight(slept, usualWindow)
+	return l
+}
+
+// weight returns how much a step counts in a moving average.
+func weight(step, window time.Duration) float64 {
+	return -math.Expm1(-step.Seconds() / window.Seconds())
+}
+
+func addLoss(share float64, lost, step time.Duration) float64 {
+	return share + (lost.Seconds()/step.Seconds()-share)*weight(step, shareWindow)
+}
+
+func rounded(share float64) float64 { return math.Floor(100*min(share, 1)) / 100 }
+
+func (o *Observer) noteLateness(s Sample) {
+	o.age += s.Slept + s.Late
+	o.late = append(o.late, lateSample{o.age, s.Slept, s.Late})
+	o.late = o.late[slices.IndexFunc(o.late, func(l lateSample) bool { return o.age-l.at < time.Minute }):]
+}
+
+// Lateness returns the fields of a Report with that name and Pauses. One pause is no trouble, so the mean lacks the longest.
+func (o *Observer) Lateness() (mean time.Duration, p Pauses) {
+	var most time.Duration
+	for _, l := range o.late {
+		// The requests that arrive while the timer is late wait half of that time.
+		part := time.Duration(float64(l.late) * (l.slept + l.late/2).Minutes())
+		mean, most, p.Longest = mean+part, max(most, part), max(p.Longest, l.late)
+		if l.late >= longPause {
+			p.Count++
+		}
+	}
+	return mean - most, p
+}

@@ -1,0 +1,102 @@
+package health
+
+import "time"
+
+// Probation is what the catalog remembers of a node that was sick.
+type Probation struct {
+	Cause   Cause `json:"cause,omitempty"` // empty: the probation has ended
+	Strikes int   `json:"strikes,omitempty"`
+}
+
+const (
+	// firstTerm is the probation for a single hang. The second strike gets secondTerm, and each later one doubles that.
+	firstTerm, secondTerm = 3 * time.Second, time.Minute
+	maxStrikes            = 7
+	// forgiveAfter is for how long a node must be healthy to lose its strikes.
+	forgiveAfter = time.Hour
+)
+
+// Active reports whether the node is on probation.
+func (p Probation) Active() bool { return p.Cause != "" }
+
+// Term returns for how long the node must be healthy before the probation ends.
+func (p Probation) Term() time.Duration {
+	if p.Strikes < 2 {
+		return firstTerm
+	}
+	return secondTerm << (min(p.Strikes, maxStrikes) - 2)
+}
+
+// History is what one node has seen of another one, or of itself. The zero value is that of a node that it has not seen
+// yet. Only durations count, so wrong clocks do not matter.
+type History struct {
+	verdict   Verdict
+	probation Probation
+	unchanged time.Duration // for how long probation has been in the catalog
+	healthy   time.Duration // for how long the node has been healthy
+	lastCause Cause
+	ill       bool // the node has not been healthy since it was sick
+	relapsed  bool // it has become sick since probation was stored
+}
+
+// Note adds the time since the last call. stored is from the catalog.
+func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
+	if h.verdict, h.unchanged = v, h.unchanged+step; stored != h.probation {
+		h.probation, h.unchanged, h.relapsed = stored, 0, h.relapsed && !stored.Active()
+	}
+	switch {
+	case v.Sick() != "":
+		h.relapsed = h.relapsed || !h.ill
+		h.ill, h.healthy, h.lastCause = true, 0, v.Sick()
+	case v.Works:
+		h.ill, h.healthy = false, h.healthy+step
+		if h.healthy >= firstTerm {
+			h.relapsed, h.lastCause = false, ""
+		}
+	}
+}
+
+// Review returns the probation that the catalog should have.
+func (h *History) Review() Probation {
+	p, losing := h.probation, h.verdict.Loses != ""
+	// A node that stutters relapses each second. That counts once in each term, so the term grows with the illness.
+	mayGrow := !p.Active() || p.Strikes < 2 || h.unchanged >= p.Term()
+	switch {
+	case losing && mayGrow:
+		return Probation{h.lastCause, min(max(p.Strikes+1, 2), maxStrikes)}
+	case h.relapsed && mayGrow:
+		return Probation{h.lastCause, min(p.Strikes+1, maxStrikes)}
+	case losing && (p.Cause == Silent || p.Cause == DiskHung): // this cause says more
+		return Probation{h.lastCause, p.Strikes}
+	case h.healthy >= forgiveAfter && !p.Active():
+		return Probation{}
+	case min(h.healthy, h.unchanged) >= p.Term():
+		return Probation{Strikes: p.Strikes}
+	}
+	return p
+}
+
+// Fitness orders nodes by how well they would lead. A leader gives way to a node with a lower value.
+type Fitness uint8
+
+// The values of Fitness.
+const (
+	Fit         Fitness = iota
+	OnProbation         // or it was sick a moment ago
+	Losing              // Verdict.Loses
+	Excluded            // an operator or the autopilot has said that it should not lead
+	Hanging             // Verdict.Hangs
+)
+
+// Fitness returns how well the node would lead. It is never Excluded.
+func (h *History) Fitness() Fitness {
+	switch {
+	case h.verdict.Hangs != "":
+		return Hanging
+	case h.verdict.Loses != "":
+		return Losing
+	case h.probation.Active() || h.lastCause != "":
+		return OnProbation
+	}
+	return Fit
+}
