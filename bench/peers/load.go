@@ -94,6 +94,7 @@ type job struct {
 	Spec    Spec   `json:"spec"`
 
 	CountSyncs bool `json:"count_syncs,omitempty"`
+	WatchStops bool `json:"watch_stops,omitempty"`
 }
 
 // Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up. Costs of the
@@ -115,6 +116,7 @@ type Run struct {
 	Allocs           float64       `json:"client_allocations_per_batch"`
 	Syncs            float64       `json:"syncs_per_second,omitempty"`
 	Neighbor         float64       `json:"neighbor_records_per_second,omitempty"`
+	Stops            *Stops        `json:"machine_stops,omitempty"`
 }
 
 // runJob reads a job, runs it, and writes the Run.
@@ -169,6 +171,10 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	endStops, err := watchStops(ctx, j.WatchStops)
+	if err != nil {
+		return err
+	}
 	r, err := load(ctx, system, j.Address, j.Spec, &records, begin)
 	if err != nil {
 		return err
@@ -179,6 +185,10 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	neighbor, err := stopNeighbor()
+	if err != nil {
+		return err
+	}
+	stops, err := endStops()
 	if err != nil {
 		return err
 	}
@@ -212,7 +222,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	n := float64(max(1, records.Load()+neighbor))
 	cpu, most := after.since(before)
 	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
-		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous,
+		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous, Stops: stops,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
 	run.Syncs, run.Neighbor = float64(synced-syncedBefore)/took.Seconds(), float64(neighbor)/took.Seconds()
 	if before.Device >= 0 && (j.Spec.Kind == publish || j.Spec.Steady) {
@@ -222,6 +232,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 }
 
 func micro(d time.Duration) float64 { return float64(d) / 1e3 }
+func milli(d time.Duration) float64 { return float64(d) / 1e6 }
 
 // load runs the load of spec. If that publishes, it calls connected each time that it has connected.
 func load(ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64, connected func() error) (*bench.Result, error) {

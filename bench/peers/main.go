@@ -41,6 +41,8 @@ func main() {
 		err = runNeighbor(ctx, os.Args[2], os.Stdin, os.Stdout)
 	case len(os.Args) > 1 && os.Args[1] == floorCommand:
 		err = runFloor(ctx, os.Args[2:])
+	case len(os.Args) == 2 && os.Args[1] == stopsCommand:
+		err = runStops()
 	default:
 		err = measure(ctx)
 	}
@@ -146,6 +148,10 @@ func measure(ctx context.Context) error {
 		if in.countsSyncs = err == nil; err != nil {
 			missing = append(missing, "Syncs are not counted: "+err.Error())
 		}
+	}
+	err = tryStops(ctx)
+	if in.seesStops = err == nil; err != nil {
+		missing = append(missing, "Stops of the machine are not measured: "+err.Error())
 	}
 	for _, line := range missing {
 		in.printLine(line)

@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -59,6 +56,7 @@ type runner struct {
 	dir         string // for the data of the servers; each server has its own directory there, which is removed afterwards
 	quick       bool   // idle servers are measured at once, and briefly
 	countsSyncs bool   // the kernel can count the syncs of steady cases
+	seesStops   bool   // stops of the machine can be measured
 	rounds      int
 	length      length
 	fillDivisor uint64       // servers are filled with this fraction of the records only
@@ -333,24 +331,10 @@ func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64
 
 // load runs the load in a separate process.
 func (in *runner) load(ctx context.Context, s *server, spec Spec) (*Run, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	what, err := json.Marshal(job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec,
-		CountSyncs: in.countsSyncs && spec.Steady})
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.CommandContext(ctx, self, loadCommand)
-	killWithParent(cmd)
-	var out, said bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(what), &out, &said
-	if err := cmd.Run(); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, strings.TrimSpace(said.String()))
-	}
+	j := job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec,
+		CountSyncs: in.countsSyncs && spec.Steady, WatchStops: in.seesStops && spec.Steady}
 	run := &Run{}
-	return run, json.Unmarshal(out.Bytes(), run)
+	return run, exchange(selfCommand(ctx, loadCommand), j, run)
 }
 
 // restart kills the server, starts another one on its data, and measures the time until that has delivered a record and
@@ -426,9 +410,18 @@ func (c *Column) figures() string {
 
 // of returns the median, the lowest and the highest value of a metric in the runs.
 func (c *Column) of(m Metric) (median, least, most float64) {
+	return spread(c.Runs, m.Of)
+}
+
+func medianOf[R any](runs []R, of func(R) float64) float64 {
+	median, _, _ := spread(runs, of)
+	return median
+}
+
+func spread[R any](runs []R, of func(R) float64) (median, least, most float64) {
 	var all []float64
-	for _, r := range c.Runs {
-		all = append(all, m.Of(r))
+	for _, r := range runs {
+		all = append(all, of(r))
 	}
 	slices.Sort(all)
 	n := len(all)

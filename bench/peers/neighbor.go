@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"sync/atomic"
 	"time"
 
@@ -56,16 +55,11 @@ func startNeighbor(ctx context.Context, j job) (stop func() (uint64, error), err
 	if !j.Spec.Neighbor {
 		return func() (uint64, error) { return 0, nil }, nil
 	}
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
 	arg, err := json.Marshal(j)
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, self, neighborCommand, string(arg))
-	killWithParent(cmd)
+	cmd := selfCommand(ctx, neighborCommand, string(arg))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

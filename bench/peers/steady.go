@@ -124,6 +124,7 @@ func (all publishers) Close() (err error) {
 func (r *Report) steadyTable() [][]string {
 	lines := [][]string{{"steady case", "system", "p50 ms", "p99 ms", "records/s", "syncs/s", "device B/B", "CPU % of a core",
 		"neighbor k records/s"}}
+	lines[0] = append(lines[0], stopHeadings...)
 	for _, row := range r.Rows {
 		if !row.Case.Spec.Steady {
 			continue
@@ -134,8 +135,9 @@ func (r *Report) steadyTable() [][]string {
 			if r.CountsSyncs {
 				syncs = figure(of(syncRate))
 			}
-			lines = append(lines, []string{row.Name, c.System, figure(of(median) / 1e3), figure(of(p99) / 1e3),
-				figure(of(throughput) * 1e3), syncs, dashed(of(device)), figure(of(busy)), dashed(of(neighbors))})
+			line := []string{row.Name, c.System, figure(of(median) / 1e3), figure(of(p99) / 1e3),
+				figure(of(throughput) * 1e3), syncs, dashed(of(device)), figure(of(busy)), dashed(of(neighbors))}
+			lines = append(lines, append(line, stopCells(c.Runs, func(r *Run) *Stops { return r.Stops })...))
 		}
 	}
 	if len(lines) == 1 {

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+)
+
+// selfCommand returns a command that runs this binary, even if a build has replaced its file.
+func selfCommand(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
+	cmd.Args[0] = os.Args[0]
+	killWithParent(cmd)
+	return cmd
+}
+
+// exchange runs a command that reads a job and writes its result, both as JSON.
+func exchange(cmd *exec.Cmd, job, result any) error {
+	in, err := json.Marshal(job)
+	if err != nil {
+		return err
+	}
+	var out, said bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()))
+	}
+	return json.Unmarshal(out.Bytes(), result)
+}
