@@ -53,6 +53,8 @@ type Spec struct {
 	Group    bool `json:"group,omitempty"`    // a round trip ends at a consumer group
 	Neighbor bool `json:"neighbor,omitempty"` // the second stream takes batches at full speed during the load
 
+	Sustained bool `json:"sustained,omitempty"` // the load is long, and retention deletes segments during it
+
 	Apart time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
 }
 
@@ -116,6 +118,7 @@ type Run struct {
 	Allocs           float64       `json:"client_allocations_per_batch"`
 	Syncs            float64       `json:"syncs_per_second,omitempty"`
 	Neighbor         float64       `json:"neighbor_records_per_second,omitempty"`
+	Deleted          int           `json:"segments_deleted,omitempty"` // of those that existed when the load began
 	Stops            *Stops        `json:"machine_stops,omitempty"`
 }
 
@@ -133,6 +136,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	segments := segmentFiles(j.Dir)
 	var heapBefore, heapAfter runtime.MemStats
 	runtime.ReadMemStats(&heapBefore)
 	mine, err := cpuOf(0)
@@ -192,6 +196,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	deleted := countDeleted(segments)
 	if r.Voters > 0 && (r.Voters != max(1, j.Spec.Replicas) || 2*r.Quorum <= r.Voters) {
 		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d", r.Quorum, r.Voters, max(1, j.Spec.Replicas))
 	}
@@ -222,7 +227,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	n := float64(max(1, records.Load()+neighbor))
 	cpu, most := after.since(before)
 	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
-		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous, Stops: stops,
+		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous, Stops: stops, Deleted: deleted,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
 	run.Syncs, run.Neighbor = float64(synced-syncedBefore)/took.Seconds(), float64(neighbor)/took.Seconds()
 	if before.Device >= 0 && (j.Spec.Kind == publish || j.Spec.Steady) {

@@ -64,7 +64,7 @@ func measure(ctx context.Context) error {
 	flag.StringVar(&in.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: in -out)")
 	flag.StringVar(&tools, "tools", "build", "directory with the programs tidewire and nats-server")
 	flag.IntVar(&firstPort, "port", firstPort, "first loopback port for the servers")
-	flag.DurationVar(&in.length.measured, "duration", in.length.measured, "length of each measurement")
+	flag.DurationVar(&in.length.measured, "duration", in.length.measured, "length of each measurement; unless it is given, steady cases with retention take 30s")
 	chosen := flag.String("systems", "all", "measure only these systems, separated by commas")
 	flag.Func("tidewire", "`path` of the build of Tidewire to measure (default: in -tools)", setBinary("tidewire"))
 	flag.Func("base", "`path` of a second build, which takes turns with the first as "+baseName, setBinary(baseName))
@@ -98,6 +98,8 @@ func measure(ctx context.Context) error {
 	if in.quick = *quick; in.quick { // no warm-up before the measurement: a slow disk could spend the whole run on it
 		in.rounds, in.length, in.fillDivisor = 1, length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}, 40
 	}
+	in.sustains = !in.quick && *profiled == ""
+	flag.Visit(func(f *flag.Flag) { in.sustains = in.sustains && f.Name != "duration" })
 	cases, err := casesLike(*only+*profiled, *all, *nodes)
 	if err != nil {
 		return err

@@ -57,6 +57,7 @@ type runner struct {
 	quick       bool   // idle servers are measured at once, and briefly
 	countsSyncs bool   // the kernel can count the syncs of steady cases
 	seesStops   bool   // stops of the machine can be measured
+	sustains    bool   // sustained cases have their own length
 	rounds      int
 	length      length
 	fillDivisor uint64       // servers are filled with this fraction of the records only
@@ -108,7 +109,11 @@ func (c cell) due(rounds int) bool {
 	}
 	best, _ := row.best(mine.System)
 	runs := time.Duration(len(mine.Runs))
-	inTime := strings.HasPrefix(mine.System, "tidewire") || mine.Took/runs*(runs+1) <= time.Duration(rounds)*roundTime
+	allowed := roundTime
+	if row.Case.Spec.Sustained {
+		allowed += sustainedLength.warming + sustainedLength.measured
+	}
+	inTime := strings.HasPrefix(mine.System, "tidewire") || mine.Took/runs*(runs+1) <= time.Duration(rounds)*allowed
 	return inTime && max(mine.Median/best.Median, best.Median/mine.Median) < behind
 }
 
@@ -222,7 +227,7 @@ func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run,
 		}
 	}
 	if spec.Kind != publish || spec.Records == 0 {
-		spec.Warmup, spec.Duration = in.length.warmup, in.length.measured
+		spec.Warmup, spec.Duration = in.lengthOf(spec).warmup, in.lengthOf(spec).measured
 	}
 	if spec.Kind == idle && !in.quick {
 		spec.Duration = idleMeasure
@@ -293,7 +298,7 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 		}
 	} else if c.WarmsItself {
 		warming := spec
-		warming.Duration, warming.Neighbor = in.length.warming, false
+		warming.Duration, warming.Neighbor = in.lengthOf(spec).warming, false
 		if _, err := in.load(ctx, s, warming); err != nil {
 			return err
 		}

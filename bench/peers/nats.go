@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,15 +138,14 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: !j.plain, AllowAtomicPublish: !j.plain, MaxBytes: -1, Replicas: max(1, spec.Replicas)}
+	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: !j.plain, AllowAtomicPublish: !j.plain, Replicas: max(1, spec.Replicas)}
 	first := config
 	first.Name, first.Subjects = subject, []string{spec.captured()}
 	if spec.Kind == get {
 		first.AllowDirect, first.MaxMsgsPerSubject = true, 1
 	}
-	if spec.MaxBytes > 0 {
-		first.MaxBytes = int64(spec.MaxBytes)
-	}
+	measured, others := spec.limits()
+	first.MaxBytes = cmp.Or(int64(measured), -1)
 	err = retryWhileForming(ctx, spec, func() error {
 		_, err := js.CreateStream(ctx, first)
 		return err
@@ -153,15 +153,16 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	create := func(name string) error {
+	create := func(name string, limit uint64) error {
 		empty := config
-		empty.Name, empty.Subjects = name, []string{name}
+		empty.Name, empty.Subjects, empty.MaxBytes = name, []string{name}, cmp.Or(int64(limit), -1)
 		return retryWhileForming(ctx, spec, func() error {
 			_, err := js.CreateStream(ctx, empty)
 			return err
 		})
 	}
-	return errors.Join(createAll(partitionStreams(spec)[1:], create), idleStreams(spec, create))
+	return errors.Join(createAll(partitionStreams(spec)[1:], func(name string) error { return create(name, measured) }),
+		idleStreams(spec, func(name string) error { return create(name, others) }))
 }
 
 // Publisher returns one of these clients:

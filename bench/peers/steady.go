@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"hash/crc32"
 
 	"github.com/tidewire/tidewire/bench"
@@ -12,18 +13,18 @@ import (
 // Steady cases publish records with keys at a fixed rate.
 var (
 	steadyOneNode = []Case{
-		byPartitions("steady 10,000/s", steady(publish, 4, 10_000),
+		byPartitions("steady 10,000/s", sustained(steady(publish, 4, 10_000)),
 			Goal{Beside: onePartition, Reach: 3}, Goal{Beside: onePartition, Of: &p99, Reach: 2}, Goal{Of: &device, Reach: 3}),
 		byPartitions("steady 10,000/s from 200 producers", steady(publish, 200, 10_000)),
 		byPartitions("steady 10,000/s to a consumer group", steady(roundTrip, 4, 10_000)),
-		steadyCase("steady 1,000/s on a quiet stream", quiet(),
+		steadyCase("steady 1,000/s on a quiet stream", sustained(quiet()),
 			Variant{Name: "alone", Vary: func(*Spec) {}},
 			Variant{Name: "beside one at full speed", Vary: func(s *Spec) { s.Neighbor = true },
 				Goals: []Goal{{Beside: "alone", Reach: 5}}}),
 	}
 	steadyThreeNodes = []Case{
 		byPartitions("3 replicas, steady 2,000/s", replicated(steady(publish, 4, 2000)), Goal{Beside: onePartition, Reach: 5}),
-		byPartitions("3 replicas, steady 10,000/s", replicated(steady(publish, 4, 10_000))),
+		byPartitions("3 replicas, steady 10,000/s", sustained(replicated(steady(publish, 4, 10_000)))),
 		byPartitions("3 replicas, steady 2,000/s to a consumer group", replicated(steady(roundTrip, 4, 2000))),
 	}
 )
@@ -123,7 +124,7 @@ func (all publishers) Close() (err error) {
 // steadyTable returns a heading and a line of medians for each system in each steady case, or nil without such cases.
 func (r *Report) steadyTable() [][]string {
 	lines := [][]string{{"steady case", "system", "p50 ms", "p99 ms", "records/s", "syncs/s", "device B/B", "CPU % of a core",
-		"neighbor k records/s"}}
+		"neighbor k records/s", "segments deleted"}}
 	lines[0] = append(lines[0], stopHeadings...)
 	for _, row := range r.Rows {
 		if !row.Case.Spec.Steady {
@@ -136,7 +137,8 @@ func (r *Report) steadyTable() [][]string {
 				syncs = figure(of(syncRate))
 			}
 			line := []string{row.Name, c.System, figure(of(median) / 1e3), figure(of(p99) / 1e3),
-				figure(of(throughput) * 1e3), syncs, dashed(of(device)), figure(of(busy)), dashed(of(neighbors))}
+				figure(of(throughput) * 1e3), syncs, dashed(of(device)), figure(of(busy)), dashed(of(neighbors)),
+				fmt.Sprint(medianOf(c.Runs, func(r *Run) float64 { return float64(r.Deleted) }))}
 			lines = append(lines, append(line, stopCells(c.Runs, func(r *Run) *Stops { return r.Stops })...))
 		}
 	}

@@ -16,7 +16,7 @@ func TestSteadyTable(t *testing.T) {
 	for i, run := range row.Entries[0].Runs {
 		run.Syncs, run.Busy = float64(1000*(i+1)), 0.5
 	}
-	for _, want := range []string{"tidewire 1.00 1.00 200000 2000 1.05 50.0 - - - -", "tidewire 1.00 1.00 200000 - 1.05 50.0 - - - -"} {
+	for _, want := range []string{"tidewire 1.00 1.00 200000 2000 1.05 50.0 - 0 - - -", "tidewire 1.00 1.00 200000 - 1.05 50.0 - 0 - - -"} {
 		if got := strings.Join(r.steadyTable()[1][1:], " "); got != want {
 			t.Errorf("%q, not %q", got, want)
 		}

@@ -63,7 +63,8 @@ func (tidewire) Prepare(ctx context.Context, address string, spec Spec) error {
 		return err
 	}
 	defer c.Close()
-	first := client.StreamConfig{Name: subject, Subjects: []string{spec.captured()}, Partitions: max(1, spec.Partitions), MaxBytes: spec.MaxBytes, Replicas: spec.Replicas}
+	measured, others := spec.limits()
+	first := client.StreamConfig{Name: subject, Subjects: []string{spec.captured()}, Partitions: max(1, spec.Partitions), MaxBytes: measured, Replicas: spec.Replicas}
 	if spec.Kind == get {
 		first.KeepLatest = 1
 	}
@@ -75,7 +76,7 @@ func (tidewire) Prepare(ctx context.Context, address string, spec Spec) error {
 		return err
 	}
 	return idleStreams(spec, func(name string) error {
-		_, err := c.CreateStream(ctx, client.StreamConfig{Name: name, Replicas: spec.Replicas})
+		_, err := c.CreateStream(ctx, client.StreamConfig{Name: name, MaxBytes: others, Replicas: spec.Replicas})
 		return err
 	})
 }
