@@ -155,9 +155,9 @@ build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html
 build/nats-server: bench/peers/go.mod
 	cd bench/peers && $(GO) build -o ../../$@ github.com/nats-io/nats-server/v2
 
-bench: build build/peers build/nats-server ## compare Tidewire with the floor, JetStream, Redis and RabbitMQ; results in build/bench [NODES=1|3] [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=3] [DIR=disk] [SYSTEMS=tidewire] [BASE=binary] [DURATION=1.5s]
+bench: build build/peers build/nats-server ## compare Tidewire with the floor, JetStream, Redis and RabbitMQ; results in build/bench [NODES=1|3] [QUICK=1] [ALL=1] [CASES=regexp] [EVENTS=all|freeze,copy] [ROUNDS=3] [DIR=disk] [SYSTEMS=tidewire] [BASE=binary] [DURATION=1.5s]
 	build/peers $(if $(NODES),-nodes $(NODES)) $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)") \
-		$(if $(SYSTEMS),-systems "$(SYSTEMS)") $(if $(BASE),-base "$(BASE)") $(if $(DURATION),-duration $(DURATION))
+		$(if $(SYSTEMS),-systems "$(SYSTEMS)") $(if $(BASE),-base "$(BASE)") $(if $(DURATION),-duration $(DURATION)) $(if $(EVENTS),-events "$(EVENTS)")
 
 summary: build/peers ## make one Markdown table from several runs of bench: make summary RUNS="first.json second.json"
 	build/peers -summary $(RUNS)

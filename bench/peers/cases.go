@@ -21,6 +21,8 @@ type Case struct {
 
 	SameRuns bool // in Then: the case has no load and no entries of its own, and shows another metric of the runs before it
 
+	Event *event // the case is this event, and has no Spec
+
 	Extra bool // the case is in extraCases
 
 	Variants []Variant // variants of the load. Each is a row, and all are measured in turn. Without variants the case is one row

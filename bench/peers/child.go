@@ -26,7 +26,10 @@ func exchange(cmd *exec.Cmd, job, result any) error {
 	var out, said bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()))
+		if said.Len() > 0 {
+			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()))
+		}
+		return err
 	}
 	return json.Unmarshal(out.Bytes(), result)
 }

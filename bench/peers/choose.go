@@ -9,6 +9,24 @@ import (
 // baseName is the system that runs a second build of Tidewire.
 const baseName = "tidewire-base"
 
+// chooseCases returns the cases that match pattern, and the events in a list. With neither, it returns the usual cases.
+// The events are among those, unless the run is quick or only for some number of nodes.
+func chooseCases(pattern, list string, all, quick bool, nodes int) (cases []*Case, err error) {
+	if pattern != "" || list == "" {
+		if cases, err = casesLike(pattern, all, nodes); err != nil {
+			return nil, err
+		}
+	}
+	if list == "" {
+		if pattern != "" || quick || nodes != 0 {
+			return cases, nil
+		}
+		list = "all"
+	}
+	more, err := eventCases(list)
+	return append(cases, more...), err
+}
+
 // chooseSystems leaves only some systems in the cases, and returns the cases that still have one. list has their names,
 // separated by commas, or is "all". With base, the second build runs beside each entry of tidewire.
 func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err error) {

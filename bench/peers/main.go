@@ -1,9 +1,10 @@
 // Command peers compares Tidewire with other brokers in one run on one machine. It runs every case on every system in turn, in
 // several rounds, and reports the medians as a table, as text, JSON and a web page.
 //
-//	make bench            the cases for one node and for three, three rounds
+//	make bench            the cases for one node and for three, and the events, three rounds
 //	make bench QUICK=1    one short round of each
 //	make bench NODES=3    only the cases for three nodes, with three replicas of each record
+//	make bench EVENTS=all only the latency during faults and bulk work
 //	make profile CASE=…   profiles of node and client during a case
 package main
 
@@ -43,6 +44,8 @@ func main() {
 		err = runFloor(ctx, os.Args[2:])
 	case len(os.Args) == 2 && os.Args[1] == stopsCommand:
 		err = runStops()
+	case len(os.Args) == 2 && os.Args[1] == trialCommand:
+		err = runTrial(ctx, os.Stdin, os.Stdout)
 	default:
 		err = measure(ctx)
 	}
@@ -57,6 +60,7 @@ func measure(ctx context.Context) error {
 	flag.IntVar(&in.rounds, "rounds", 3, "number of rounds; each measures every system once")
 	quick := flag.Bool("quick", false, "run one short round as a test; do not quote its figures")
 	only := flag.String("cases", "", "measure only cases that match this regular expression")
+	eventList := flag.String("events", "", "measure only these events, separated by commas, or all; -cases adds cases")
 	all := flag.Bool("all", false, "also measure the extra cases: record sizes, partitions, concurrent consumers, idle streams, retention")
 	nodes := flag.Int("nodes", 0, "measure only the cases for so many nodes, 1 or 3 (default: both; for -profile, 1)")
 	profiled := flag.String("profile", "", "take profiles of the cases that match this regular expression, and measure nothing")
@@ -100,7 +104,10 @@ func measure(ctx context.Context) error {
 	}
 	in.sustains = !in.quick && *profiled == ""
 	flag.Visit(func(f *flag.Flag) { in.sustains = in.sustains && f.Name != "duration" })
-	cases, err := casesLike(*only+*profiled, *all, *nodes)
+	if *profiled != "" && *eventList != "" {
+		return errors.New("-profile takes no events")
+	}
+	cases, err := chooseCases(*only+*profiled, *eventList, *all, in.quick, *nodes)
 	if err != nil {
 		return err
 	}
@@ -164,10 +171,17 @@ func measure(ctx context.Context) error {
 	}
 	r.Servers = append(r.Servers, missing...)
 	for i, c := range cases {
-		rows, err := in.measure(ctx, c)
+		var rows []*Row
+		var eventRows []*EventRow
+		if c.Event != nil {
+			eventRows, err = in.measureEvent(ctx, c)
+		} else {
+			rows, err = in.measure(ctx, c)
+		}
 		if err != nil {
 			return err
 		}
+		r.Events = append(r.Events, eventRows...)
 		for _, row := range rows {
 			r.Rows = append(r.Rows, row)
 			in.printLine(fmt.Sprintf("%d of %d: %s", i+1, len(cases), row.short()))
@@ -177,7 +191,7 @@ func measure(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.text(os.Stdout)
+	return errors.Join(r.text(os.Stdout), r.eventFailures())
 }
 
 // setBinary returns the function for a flag that gives the path of a server.

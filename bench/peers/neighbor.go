@@ -23,20 +23,9 @@ func runNeighbor(ctx context.Context, arg string, in io.Reader, out io.Writer) e
 	if err := json.Unmarshal([]byte(arg), &j); err != nil {
 		return err
 	}
-	system, err := systemNamed(j.System)
-	if err != nil {
-		return err
-	}
-	spec := fillSpec(j.Spec)
-	spec.Client = map[string]string{"jetstream": "fast", "jetstream-always": "atomic"}[j.System] // their fastest
 	var acks atomic.Uint64
 	ended := make(chan error, 2)
-	go func() {
-		_, err := bench.Publish(ctx, bench.PublishConfig{Subject: idleStream(0), InFlight: spec.InFlight, Size: spec.Size,
-			Duration: 24 * time.Hour, Progress: &acks, Timeout: answerTimeout,
-			Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, j.Address, spec) }})
-		ended <- err
-	}()
+	go func() { ended <- publishBatches(ctx, j, 0, &acks) }()
 	go func() {
 		for acks.Load() == 0 {
 			time.Sleep(time.Millisecond)
@@ -47,6 +36,20 @@ func runNeighbor(ctx context.Context, arg string, in io.Reader, out io.Writer) e
 		ended <- err
 	}()
 	return <-ended
+}
+
+// publishBatches publishes so many records to the second stream, or without end for 0. acks may be nil.
+func publishBatches(ctx context.Context, j job, records uint64, acks *atomic.Uint64) error {
+	system, err := systemNamed(j.System)
+	if err != nil {
+		return err
+	}
+	spec := fillSpec(j.Spec)
+	spec.Client = map[string]string{"jetstream": "fast", "jetstream-always": "atomic"}[j.System] // their fastest
+	_, err = bench.Publish(ctx, bench.PublishConfig{Subject: idleStream(0), InFlight: spec.InFlight, Size: spec.Size,
+		Partitions: j.Spec.Partitions, Records: records, Duration: 24 * time.Hour, Warmup: -1, Progress: acks, Timeout: answerTimeout,
+		Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, j.Address, spec) }})
+	return err
 }
 
 // startNeighbor starts the neighbor of a job, if it has one, and waits for its first ack. stop ends it, and returns how many

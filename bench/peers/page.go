@@ -34,7 +34,8 @@ func (r *Report) html(w io.Writer) error {
 	held, all := r.held()
 	return page.Execute(w, struct {
 		*Report
-		Held, All     int
-		Table, Steady [][]string
-	}{r, held, all, r.table(), r.steadyTable()})
+		Held, All                 int
+		Table, Steady, EventTable [][]string
+		EventNotes                []string
+	}{r, held, all, r.table(), r.steadyTable(), r.eventTable(), r.eventNotes()})
 }

@@ -27,6 +27,7 @@ type Report struct {
 	Machine Machine       `json:"machine"`
 	Floors  []Floor       `json:"floors"`
 	Rows    []*Row        `json:"rows"`
+	Events  []*EventRow   `json:"events,omitempty"`
 
 	CountsSyncs bool `json:"counts_syncs"` // in the steady cases
 }
@@ -124,15 +125,19 @@ func (r *Report) text(to io.Writer) error {
 	for _, f := range r.Floors {
 		fmt.Fprintf(w, "%s\tp50 %.0f us\tp99 %.0f us\n", f.Name, micro(f.Latency.P50), micro(f.Latency.P99))
 	}
-	fmt.Fprintln(w)
-	for _, line := range r.table() {
-		fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
-	}
-	for i, line := range r.steadyTable() {
-		if i == 0 {
-			fmt.Fprintln(w)
+	for _, table := range [][][]string{r.table(), r.steadyTable(), r.eventTable()} {
+		for i, line := range table {
+			if i == 0 {
+				fmt.Fprintln(w)
+			}
+			fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
 		}
-		fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
+	}
+	for _, note := range r.eventNotes() {
+		fmt.Fprintln(w, note)
+	}
+	if len(r.Rows) == 0 {
+		return w.Flush()
 	}
 	held, all := r.held()
 	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The first table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
@@ -163,6 +168,9 @@ func (r *Report) text(to io.Writer) error {
 
 // table returns a summary of all rows: the median of each system, the ratio of tidewire to it, and whether the goals hold.
 func (r *Report) table() [][]string {
+	if len(r.Rows) == 0 {
+		return nil
+	}
 	names, fsync := []string{"case", "unit"}, []string{"", "fsync:"}
 	measured := r.systems()
 	for _, s := range measured {

@@ -78,6 +78,9 @@ type node struct {
 	peers   string // for other nodes, if the system uses another address for them; empty for a single node
 	helper  string // for the helper of a single node, if the system has one
 	far     bool   // other nodes reach it with a delay; see via
+
+	thread   thread // starts its process
+	isolated bool   // it listens in a network namespace that only the benchmark can reach
 }
 
 var systems = []System{
@@ -251,7 +254,7 @@ func (n node) log() string { return filepath.Join(n.dir, "server.log") }
 // start starts node i, after its helper.
 func (s *server) start(i int) error {
 	run := func(all *[]process, command func() (*exec.Cmd, error)) error {
-		p, err := start(command, s.nodes[i].log())
+		p, err := start(command, s.nodes[i])
 		if err == nil {
 			*all = append(*all, p)
 		}
@@ -265,18 +268,27 @@ func (s *server) start(i int) error {
 	return run(&s.running, func() (*exec.Cmd, error) { return s.system.Command(s.nodes, i) })
 }
 
-func start(command func() (*exec.Cmd, error), logFile string) (p process, err error) {
+// restart starts node i again, after its process has exited.
+func (s *server) restart(i int) error {
+	p, err := start(func() (*exec.Cmd, error) { return s.system.Command(s.nodes, i) }, s.nodes[i])
+	if err == nil {
+		s.running[i] = p
+	}
+	return err
+}
+
+func start(command func() (*exec.Cmd, error), n node) (p process, err error) {
 	if p.cmd, err = command(); err != nil {
 		return p, err
 	}
-	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return p, err
 	}
 	defer log.Close()
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	killWithParent(p.cmd)
-	if err := p.cmd.Start(); err != nil {
+	if err := n.thread.do(p.cmd.Start); err != nil {
 		return p, err
 	}
 	p.exited = make(chan struct{})

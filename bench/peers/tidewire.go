@@ -40,6 +40,9 @@ func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if n := nodes[i]; n.far {
 		cmd.Args = append(cmd.Args, "--advertise", n.via(n.address))
 	}
+	if nodes[i].isolated {
+		cmd.Args = append(cmd.Args, "--insecure")
+	}
 	if i > 0 {
 		cmd.Args = append(cmd.Args, "--join", nodes[0].via(nodes[0].address))
 	}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"math"
+	"sync"
+	"time"
+)
+
+const never = time.Duration(math.MaxInt64)
+
+// leadership follows which partitions the victim leads. A partition counts as the victim's until another node leads it.
+type leadership struct {
+	mu   sync.Mutex // guards all fields
+	led  map[int]bool
+	lost time.Time // when the victim last lost a partition
+}
+
+// note takes the news that a partition has a leader.
+func (l *leadership) note(partition int, isVictim bool, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if isVictim {
+		l.led[partition] = true
+	} else if l.led[partition] {
+		delete(l.led, partition)
+		l.lost = now
+	}
+}
+
+// state returns how many partitions the victim leads, and from which time after start it has led none, or never.
+func (l *leadership) state(start time.Time) (leads int, relieved time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.led) > 0 {
+		return len(l.led), never
+	}
+	return 0, l.lost.Sub(start)
+}

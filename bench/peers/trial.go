@@ -1,0 +1,256 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/tidewire/tidewire/bench"
+)
+
+// trialCommand is the argument of a process that runs one round of one event. It starts the nodes and runs the probe.
+// Its connections, goroutines and rigs end with it, and so do the nodes.
+const trialCommand = "trial"
+
+// victim is the index of the node that has the faults.
+const victim = 1
+
+const trialTimeout = 5 * time.Minute
+
+// operated is a System on which events can run. Each method returns when its work is complete.
+type operated interface {
+	System
+	// OpenProbe connects a publisher, and a consumer group that calls deliver for each record, or fail if it gives up.
+	OpenProbe(ctx context.Context, s *server, deliver func(value []byte), fail func(error)) (publishFunc, error)
+	// WatchLeaders reports the addresses of the leaders of the probe's partitions until ctx ends. It asks the first node.
+	WatchLeaders(ctx context.Context, s *server, leads func(partition int, address string)) error
+	AwaitCanStop(ctx context.Context, s *server, node int) error
+	// CreateBulk returns the address for the publishers of the new stream.
+	CreateBulk(ctx context.Context, s *server, replicas int) (address string, err error)
+	ReplicateBulk(ctx context.Context, s *server) error
+	BackUpBulk(ctx context.Context, s *server) error
+	CreatePartitions(ctx context.Context, s *server, n int) error
+}
+
+// trialJob is the input of that process.
+type trialJob struct {
+	Event, System, Dir string
+	Quick, WatchStops  bool
+
+	Tools     string
+	Binaries  map[string]string
+	FirstPort int
+}
+
+// EventRun is the result of one round of an event.
+type EventRun struct {
+	Unsupported string `json:"unsupported,omitempty"` // what the machine lacks; all other fields are then zero
+
+	Ack      *bench.Latency `json:"ack"`
+	Delivery *bench.Latency `json:"delivery"`
+	Repeats  int            `json:"repeats"`
+	Took     time.Duration  `json:"took_ns"`
+	BulkRate float64        `json:"batched_records_per_second,omitempty"`
+	Stops    *Stops         `json:"machine_stops,omitempty"`
+
+	Led    int     `json:"victim_led,omitempty"` // partitions, at the start
+	Relief *Relief `json:"relief,omitempty"`     // nil if the victim still leads within failoverTime of the end of the fault
+}
+
+// failoverTime is how long clients get to find the new leaders, before latency counts for a Relief.
+const failoverTime = 2 * time.Second
+
+// Relief is the last part of a fault, in which the victim leads nothing.
+type Relief struct {
+	After    time.Duration  `json:"after_ns"` // from the start of the fault
+	Ack      *bench.Latency `json:"ack"`
+	Delivery *bench.Latency `json:"delivery"`
+}
+
+// trial is one round of one event on one system.
+type trial struct {
+	trialJob
+	system     operated
+	server     *server
+	setBlocked func(bool) error // switches the fault of the rig
+	bulk       job
+	probe      probe
+	leaders    leadership
+	result     EventRun
+}
+
+// runTrial reads a trialJob, runs it, and writes the EventRun.
+func runTrial(ctx context.Context, in io.Reader, out io.Writer) error {
+	t := &trial{leaders: leadership{led: map[int]bool{}}}
+	if err := json.NewDecoder(in).Decode(&t.trialJob); err != nil {
+		return err
+	}
+	tools, binaries, firstPort = t.Tools, t.Binaries, t.FirstPort
+	system, err := systemNamed(t.System)
+	if err != nil {
+		return err
+	}
+	t.system = system.(operated)
+	named, err := eventsNamed(t.Event)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	defer cancel()
+	if err := t.run(ctx, named[0]); err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(t.result)
+}
+
+func (t *trial) run(ctx context.Context, e event) error {
+	nodes, err := newNodes(t.Dir, probeSpec.Replicas)
+	if err != nil {
+		return err
+	}
+	switch e.rig {
+	case linkRig:
+		t.setBlocked, err = newLink(nodes)
+	case diskRig:
+		t.setBlocked, err = newSyncGate(&nodes[victim])
+	}
+	if err != nil {
+		t.result.Unsupported = err.Error()
+		return nil
+	}
+	if t.server, err = startServer(ctx, t.system, t.Dir, nodes); err != nil {
+		return err
+	}
+	defer t.server.kill()
+	if err := t.system.Prepare(ctx, t.server.address, probeSpec); err != nil {
+		return err
+	}
+	if err := t.system.AwaitCanStop(ctx, t.server, 0); err != nil {
+		return err
+	}
+	if e.prepare != nil {
+		if err := e.prepare(t, ctx); err != nil {
+			return err
+		}
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	if err := t.warmUp(ctx, e, fail); err != nil {
+		return err
+	}
+	return t.measure(ctx, e)
+}
+
+// warmUp starts the probe and the watch of the leaders, and returns when both work. They report errors to fail.
+func (t *trial) warmUp(ctx context.Context, e event, fail func(error)) error {
+	publish, err := t.system.OpenProbe(ctx, t.server, t.probe.delivered, fail)
+	if err != nil {
+		return err
+	}
+	t.probe.began = time.Now()
+	go func() { fail(t.probe.send(ctx, publish)) }()
+	if !e.work {
+		go func() {
+			fail(t.system.WatchLeaders(ctx, t.server, func(partition int, address string) {
+				t.leaders.note(partition, address == t.server.nodes[victim].address, time.Now())
+			}))
+		}()
+	}
+	if err := eventually(ctx, func() error { return t.probe.complete(time.Second / 4) }); err != nil {
+		return err
+	}
+	if err := wait(5)(t, ctx); err != nil {
+		return err
+	}
+	return eventually(ctx, func() error {
+		if t.result.Led, _ = t.leaders.state(time.Now()); t.result.Led == 0 && !e.work {
+			return errors.New("the victim leads no partition")
+		}
+		return nil
+	})
+}
+
+// measure runs the event, and waits for the records that were due meanwhile.
+func (t *trial) measure(ctx context.Context, e event) error {
+	endStops, err := watchStops(ctx, t.WatchStops)
+	if err != nil {
+		return err
+	}
+	p, r := &t.probe, &t.result
+	from := p.now()
+	if err := e.run(t, ctx); err != nil {
+		return errors.Join(err, context.Cause(ctx))
+	}
+	r.Took = p.now() - from
+	_, relieved := t.leaders.state(p.began)
+	if e.heal != nil {
+		if err := steps(e.heal, wait(3))(t, ctx); err != nil { // the return of a node can cost time too
+			return err
+		}
+	}
+	to := p.now() + probeInterval
+	if r.Stops, err = endStops(); err != nil {
+		return err
+	}
+	if err := eventually(ctx, func() error { return p.complete(to) }); err != nil {
+		return err
+	}
+	r.Ack, r.Delivery = p.latency(span{from, to})
+	r.Repeats = p.repeated()
+	if e.work || relieved == never {
+		return nil
+	}
+	if ack, delivery := p.latency(span{relieved + failoverTime, from + r.Took}); ack != nil {
+		r.Relief = &Relief{relieved - from, ack, delivery}
+	}
+	return nil
+}
+
+// scaled returns a time or an amount, or a tenth of it in a quick run.
+func (t *trial) scaled(n int) int {
+	if t.Quick {
+		return n / 10
+	}
+	return n
+}
+
+func (t *trial) signal(node int, s os.Signal) error {
+	return t.server.running[node].cmd.Process.Signal(s)
+}
+
+func (t *trial) stopNode(ctx context.Context, node int, s os.Signal) error {
+	if err := t.signal(node, s); err != nil {
+		return err
+	}
+	select {
+	case <-t.server.running[node].exited:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("node %d does not stop", node+1)
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}
+
+// eventually calls try until it succeeds, for at most answerTimeout.
+func eventually(ctx context.Context, try func() error) error {
+	for began := time.Now(); ; {
+		err := try()
+		if err == nil || time.Since(began) > answerTimeout {
+			return err
+		}
+		if ended := sleep(ctx, 50*time.Millisecond); ended != nil {
+			return errors.Join(ended, err)
+		}
+	}
+}
