@@ -45,10 +45,14 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 		l.mu.RUnlock()
 		return e, nil
 	}
+	key := headerKey{p.segment, l.generation, i}
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
-	return l.readEntry(p, i, payload)
+	if payload {
+		return l.readEntry(p, i)
+	}
+	return l.readHeader(p, key)
 }
 
 // checkEntryLocked returns nil if entry i can be read, ErrClosed, or ErrNotFound if the log does not hold it.
@@ -101,7 +105,7 @@ func (p *place) scan(before func(sparseItem) bool) (scanner, error) {
 }
 
 // readEntry reads entry i from its segment.
-func (l *Log) readEntry(p place, i Index, payload bool) (Entry, error) {
+func (l *Log) readEntry(p place, i Index) (Entry, error) {
 	s := p.segment
 	if err := s.hold(); err != nil {
 		return Entry{}, l.openError(s, p.end, err)
@@ -126,9 +130,6 @@ func (l *Log) readEntry(p place, i Index, payload bool) (Entry, error) {
 			return Entry{}, l.corrupt(s, g)
 		case g != nil || f.index < i:
 			continue
-		}
-		if !payload {
-			return f.entry(nil), nil
 		}
 		if cap(scan.window) > 2*len(b) {
 			b = append([]byte(nil), b...) // so that the entry does not keep the whole window in memory
@@ -213,6 +214,7 @@ func (l *Log) openError(s *segment, end mark, err error) error {
 
 // corrupt describes the gap g in segment s as an error.
 func (l *Log) corrupt(s *segment, g *gap) *CorruptError {
+	l.knownHeaders.forget()
 	return &CorruptError{
 		Path: s.name(), Position: g.from.position, FirstIndex: g.from.index + 1, EndIndex: g.to.index + 1,
 		Start: g.from.offset, End: g.to.offset, Reason: g.reason,
