@@ -132,20 +132,27 @@ func (d *directory) put(ctx context.Context, name string, body io.ReaderAt, size
 	return nil
 }
 
+// writeStep is how many bytes of an object go to the disk at once. A node may use the same disk, and its syncs wait for them.
+const writeStep = 1 << 20
+
 // copyBody writes size bytes of body to f, and stops when ctx ends.
 func copyBody(ctx context.Context, f *os.File, body io.ReaderAt, size int64) error {
 	for at := int64(0); at < size; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		n, err := io.Copy(f, io.NewSectionReader(body, at, min(4<<20, size-at)))
+		n, err := io.Copy(f, io.NewSectionReader(body, at, min(writeStep, size-at)))
 		if err != nil {
 			return err
 		}
 		if n == 0 {
 			return fmt.Errorf("the data ends at byte %d of %d: %w", at, size, io.ErrUnexpectedEOF)
 		}
-		at += n
+		if at += n; at < size { // the caller's sync writes the rest
+			if err := writeOut(f); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
