@@ -46,6 +46,9 @@ func (f *fullDisks) hasRoom(node uint64) bool {
 	return !reported || time.Now().After(until.(time.Time))
 }
 
+// HasRoom reports whether a node has not said that its disk stays full.
+func (ps *Peers) HasRoom(node uint64) bool { return ps.full.hasRoom(node) }
+
 // ReportFullDisk runs until the node stops. It tells all nodes while its disk stays full, and once when that ends.
 func (ps *Peers) ReportFullDisk() {
 	told := false

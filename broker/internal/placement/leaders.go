@@ -138,12 +138,17 @@ func (pl *Placer) claimLeadership(p *replica.Partition) {
 	}
 }
 
-// giveUp hands the leadership of a group to a fitter node. It does not block. It returns false if there is no such node; then
-// this one goes on, because somebody has to lead.
+// giveUp hands the leadership of a group to a fitter node. If there is none, this node continues to lead. It does not
+// block, and returns whether it has to be called again soon.
 func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
 	to, theirs := pl.heir(state, g, preferred)
-	mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node)
-	if to == "" || theirs >= mine || mine == health.Hanging { // the others elect then, and a transfer would depose the winner
+	switch mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node); {
+	case mine == health.Hanging: // the others elect then, and a transfer would depose the winner
+		return false
+	case to == "":
+		_, voters := g.Quorum()
+		return voters > 1
+	case theirs >= mine:
 		return false
 	}
 	if time.Now().Before(l.Next) || !l.Changes.CompareAndSwap(false, true) {
@@ -153,9 +158,10 @@ func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, 
 	taken := pl.Requests.Go(func() {
 		defer l.Changes.Store(false)
 		pl.leading <- struct{}{}
-		defer func() { <-pl.leading }()
-		if err := pl.TransferGroup(pl.Ctx, g, to); err != nil && pl.Ctx.Err() == nil {
+		began, err := time.Now(), pl.TransferGroup(pl.Ctx, g, to)
+		if <-pl.leading; err != nil && pl.Ctx.Err() == nil {
 			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
+			pl.Pause(time.Since(began)) // publishes have waited that long
 		}
 	})
 	if !taken {
@@ -169,11 +175,16 @@ func (pl *Placer) fit(state *cluster.State, node uint64) bool {
 	return pl.peers.Monitor.Fitness(state, node) == health.Fit
 }
 
-// heir returns the other voter that would lead the group best, or "" if none is connected.
+// heirLag is how many entries a voter may lack, and still take over without a long wait for publishers.
+const heirLag = 64
+
+// heir returns the other voter that would lead the group best, or "" if none can take over now.
 func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
-	up := pl.peers.LinkedServers()
+	up, applied := pl.peers.LinkedServers(), g.Applied()
 	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
-		return !m.Voter || state.Nodes[pl.NodeOf(m.Server)] == nil || !slices.Contains(up, m.Server)
+		node := pl.NodeOf(m.Server)
+		connected := state.Nodes[node] != nil && slices.Contains(up, m.Server)
+		return !m.Voter || !connected || !pl.peers.HasRoom(node) || m.Matched+heirLag < applied
 	})
 	if len(able) == 0 {
 		return "", 0
